@@ -423,7 +423,11 @@ impl Client {
                 Err(error) => error,
             };
             match &error {
-                ClientError::Refused(Error::NotWritable { .. }) if self.epoch.is_some() => return Err(error),
+                ClientError::Refused(Error::NotWritable { .. }) if self.epoch.is_some() => {
+                    // The last survey may have found only a superseded RW, and the caller is about to retry.
+                    self.nodes.refresh_after(RW_POLL_MAX);
+                    return Err(error);
+                }
                 ClientError::Refused(Error::NotWritable { rw }) if !rw.is_empty() && !hint_followed => {
                     hint_followed = true;
                     self.nodes.follow_hint(rw);

@@ -18,6 +18,7 @@ use headwater_client::Connection;
 use headwater_forward::Forwarder;
 use headwater_node::memory::Account;
 use headwater_node::{Current, Operation, Origin, Read, Reply, Stop, Write};
+use headwater_protocol::commit::Commit;
 use headwater_protocol::status::{NodeReport, NodeStatus, Role as NodeRole};
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
@@ -187,35 +188,48 @@ impl Node {
     }
 
     /// Executes a read. The reply is never an error.
-    async fn read(&mut self, read: impl Fn() -> Read, level: Consistency) -> Result<Reply, SqlError> {
-        if let Some(lsn) = self.forwarding.unapplied
-            && level != Consistency::Strong
-        {
-            Box::pin(self.apply_forwarded(lsn)).await?;
+    async fn read(&mut self, read: impl Fn() -> Read, mut level: Consistency) -> Result<Reply, SqlError> {
+        loop {
+            let reply = self.ask(|| Operation::Read(read(), level)).await?;
+            let own_writes = Consistency::AtLeast(self.forwarding.written);
+            let has_own_writes = reply.lsn().is_none_or(|lsn| lsn >= self.forwarding.written);
+            if has_own_writes || level == Consistency::Strong || level == own_writes {
+                return Ok(reply);
+            }
+            level = own_writes;
         }
-        self.ask(|| Operation::Read(read(), level)).await
     }
 
     /// Executes a request that writes nothing, if necessary in the node's next role.
     async fn ask(&mut self, operation: impl Fn() -> Operation) -> Result<Reply, SqlError> {
-        let reply = self.shared.current.call_across_roles(operation, self.origin(), self.stop());
-        match self.wait(reply, false).await? {
+        let origin = self.origin();
+        let reply = loop {
+            let reply = self.shared.current.call_across_roles(&operation, origin, self.stop());
+            let reply = self.wait(reply, false).await?;
+            // An RW rejects strong reads at once while it lacks a lease. With forwarding, the client has no better node.
+            let may_recover = self.forwards() && matches!(reply, Reply::Error(Error::ReplicaBehind { .. }));
+            if !may_recover || self.wait(Box::pin(Forwarder::pause(origin.deadline)), false).await?.is_err() {
+                break reply;
+            }
+        };
+        match reply {
             Reply::Error(Error::Stopping) if self.stop().is_stopped() => Err(self.stopping()),
             reply => self.accept(reply).await,
         }
     }
 
-    /// Executes a write. The reply is never an error.
-    pub(crate) async fn write(&mut self, write: Write, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
+    /// Executes a commit. The reply is never an error.
+    async fn write(&mut self, commit: Commit, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
         let reply = match self.shared.forwarder.clone() {
-            Some(forwarder) => Box::pin(self.forward(&forwarder, write, mode)).await?,
-            None => self.write_here(write, mode).await?,
+            Some(forwarder) => Box::pin(self.forward(&forwarder, commit, mode)).await?,
+            None => self.write_here(commit, mode).await?,
         };
         self.accept(reply).await
     }
 
-    async fn write_here(&self, write: Write, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
-        self.wait(self.shared.current.call(Operation::Write(write, mode), self.origin()), true).await
+    async fn write_here(&self, commit: Commit, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
+        let write = Operation::Write(Write::Commit(commit), mode);
+        self.wait(self.shared.current.call(write, self.origin()), true).await
     }
 
     async fn accept(&mut self, reply: Reply) -> Result<Reply, SqlError> {
@@ -298,7 +312,6 @@ pub(crate) fn timed_out() -> SqlError {
 #[cfg(test)]
 mod tests {
     use headwater_node::memory::Memory;
-    use headwater_protocol::{Seqno, ShardName};
 
     use super::*;
 
@@ -323,9 +336,8 @@ mod tests {
             String::new(),
         );
         node.cancel.request();
-        let write = Write::Truncate { shard: ShardName::new("s").unwrap(), cut: Seqno::ZERO };
         // The node has no role.
-        node.write(write, None).await.unwrap_err();
+        node.write(Commit::new(), None).await.unwrap_err();
         node.cancel.check().unwrap();
     }
 }

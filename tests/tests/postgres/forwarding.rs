@@ -1,23 +1,33 @@
 //! Writes through ROs, with `pg_forward_writes`.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_client::{Bytes, Promotion, ShardName};
+use headwater_client::{Promotion, ShardName};
+use headwater_protocol::commit::Commit;
+use headwater_protocol::status::NodeReport;
 use headwater_tests::cluster::{Cluster, eventually};
 use headwater_tests::promotion::promote;
+use headwater_tests::proxy::{Mode, Proxy};
+use tokio_postgres::error::SqlState;
 
+use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, summary};
 use crate::session::switch_over;
 use crate::{PG_LISTEN, pg_address};
+
+const FORWARDS: (&str, &str) = ("pg-forward-writes", "on");
+/// Enough for a statement to reach its node. If it takes longer, a test checks less, but does not fail.
+const STATEMENT_START: Duration = Duration::from_millis(100);
 
 const COUNTER: &str = "
     1: CREATE TABLE o (timeline text PRIMARY KEY, read_ts numeric(20,0), write_ts numeric(20,0))
     2: INSERT INTO o VALUES ('t', 0, 0)";
 
 pub(crate) async fn forwarding_cluster(commit: &str, ros: usize) -> Cluster {
-    let flags = [PG_LISTEN, ("pg-forward-writes", "on"), ("deadline", "60s"), ("commit", commit)];
+    let flags = [PG_LISTEN, FORWARDS, ("deadline", "60s"), ("commit", commit)];
     let cluster = Cluster::start_of_equals(&flags, &vec!["tcp"; ros]).await;
     cluster.history().waive("SQL clients write the entries");
     cluster
@@ -26,10 +36,12 @@ pub(crate) async fn forwarding_cluster(commit: &str, ros: usize) -> Cluster {
 /// Three nodes, and a session on each. The RW's is first.
 async fn start(commit: &str) -> (Cluster, Vec<Raw>) {
     let cluster = forwarding_cluster(commit, 2).await;
-    let sessions =
-        join_all(cluster.nodes().map(async |node| Raw::connect(&pg_address(node).await).await.unwrap()))
-            .await;
+    let sessions = sessions_on_all(&cluster).await;
     (cluster, sessions)
+}
+
+async fn sessions_on_all(cluster: &Cluster) -> Vec<Raw> {
+    join_all(cluster.nodes().map(async |node| Raw::connect(&pg_address(node).await).await.unwrap())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,17 +81,105 @@ async fn transactions_on_ros_are_isolated_as_on_the_rw() {
     }
 }
 
+/// An RW and an RO whose log shipping can be held, while its fetches and forwarded writes pass.
+struct Lagging {
+    cluster: Cluster,
+    proxy: Proxy,
+    shipping: usize,
+    /// The RW's is first.
+    sessions: Vec<Raw>,
+}
+
+impl Lagging {
+    async fn start() -> Lagging {
+        let flags = [PG_LISTEN, FORWARDS, ("lease", "5s")];
+        let (mut cluster, proxy) = Cluster::start_behind_proxy(&flags).await;
+        cluster.history().waive("SQL clients write the entries");
+        let mut ro = cluster.ro("ro", proxy.address(), "tcp");
+        ro.set(PG_LISTEN.0, PG_LISTEN.1).set(FORWARDS.0, FORWARDS.1).start().await;
+        ro.attached().await;
+        // The first of the link's two connections.
+        let shipping = proxy.accepted() - 2;
+        cluster.ros.push(ro);
+        let sessions = sessions_on_all(&cluster).await;
+        Lagging { cluster, proxy, shipping, sessions }
+    }
+
+    fn hold(&self) {
+        self.proxy.set(Mode::HeldFromUpstream(self.shipping));
+    }
+}
+
+/// Lets the RO catch up, once a concurrent statement has started on its stale state.
+async fn release(proxy: &Proxy) {
+    tokio::time::sleep(STATEMENT_START).await;
+    proxy.set(Mode::Open);
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rw_notices_that_an_ro_dropped_the_native_table() {
-    let (cluster, mut sessions) = start("local").await;
-    play(&mut sessions, "1: DROP TABLE consensus").await;
-    let native = cluster.client().await;
-    native.compare_and_set(&ShardName::new("a").unwrap(), None, Bytes::new()).await.unwrap();
-    let head = "SELECT max(sequence_number) FROM consensus WHERE shard = 'a'";
-    eventually("the table is gone", async || {
-        (summary(&sessions[0].query(head).await) == "42P01").then_some(())
-    })
-    .await;
+async fn native_shards_do_not_revive_a_table_that_another_node_has_dropped() {
+    let mut nodes = Lagging::start().await;
+    let native = nodes.cluster.client().await;
+    let statements = [
+        "SELECT max(sequence_number) FROM TABLE WHERE shard = 'KEY'",
+        "SELECT * FROM TABLE WHERE shard = 'KEY' AND sequence_number >= 0",
+        "INSERT INTO TABLE VALUES ('KEY', 2, '')",
+        "DELETE FROM TABLE WHERE shard = 'KEY' AND sequence_number BETWEEN 0 AND 0",
+    ];
+    for (table, user) in [("consensus", 0), ("consensus", 1), ("t", 0), ("t", 1)] {
+        for (n, statement) in statements.iter().enumerate() {
+            let (key, dropper) = (format!("k{user}{n}"), 1 - user);
+            let sessions = &mut nodes.sessions;
+            play(sessions, &format!("0: CREATE TABLE IF NOT EXISTS {table} {COLUMNS}")).await;
+            let tables = summary(&sessions[user].query("SELECT name, prefix FROM headwater_tables").await);
+            let prefix = tables.split("; ").find_map(|row| row.strip_prefix(&format!("{table}, "))).unwrap();
+            let shard = ShardName::new(&format!("{prefix}{key}")).unwrap();
+            // The extended protocol, so that the catalog is not read again to prepare the statement.
+            let statement = statement.replace("TABLE", table).replace("KEY", &key);
+            let client = connect(&pg_address(nodes.cluster.nodes().nth(user).unwrap()).await).await;
+            let prepared = client.prepare(&statement).await.unwrap();
+
+            if user == 1 {
+                nodes.hold();
+            }
+            play(&mut nodes.sessions, &format!("{dropper}: DROP TABLE {table}")).await;
+            let _ = native.commit(&Commit::new().append(&shard, "a").append(&shard, "b")).await.unwrap();
+            let (result, ()) = tokio::join!(client.execute(&prepared, &[]), release(&nodes.proxy));
+            assert_eq!(result.unwrap_err().code(), Some(&SqlState::UNDEFINED_TABLE), "{user}: {statement}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn weak_reads_see_the_sessions_writes_also_after_one_that_changed_nothing() {
+    let mut nodes = Lagging::start().await;
+    play(&mut nodes.sessions, "1: INSERT INTO consensus VALUES ('old', 0, ''), ('own', 0, '')").await;
+    for (seqno, level) in [(1, "eventual"), (2, "bounded:1h")] {
+        let script = format!("1: SET headwater.consistency = '{level}'\n1: SELECT count(*) FROM consensus");
+        play(&mut nodes.sessions, &script).await;
+        nodes.hold();
+        let script = format!(
+            "1: INSERT INTO consensus VALUES ('own', {seqno}, '')
+             1: INSERT INTO consensus SELECT 'old', 9, '' WHERE (SELECT max(sequence_number) FROM consensus WHERE shard = 'old') = 8 => INSERT 0 0"
+        );
+        play(&mut nodes.sessions, &script).await;
+        let read = format!("1: SELECT max(sequence_number) FROM consensus WHERE shard = 'own' => {seqno}");
+        tokio::join!(play(&mut nodes.sessions, &read), release(&nodes.proxy));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_on_an_rw_without_its_quorum_lease_waits() {
+    let (cluster, mut sessions) = start("flushed 1").await;
+    play(&mut sessions, "0: INSERT INTO consensus VALUES ('a', 0, '')").await;
+    cluster.ros.iter().for_each(|ro| ro.pause());
+    let has_expired = |rw: &NodeReport| rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired);
+    cluster.rw.until_report("its quorum lease expires", has_expired).await;
+    let resume = async {
+        tokio::time::sleep(STATEMENT_START).await;
+        cluster.ros.iter().for_each(|ro| ro.resume());
+    };
+    tokio::join!(play(&mut sessions, "0: SELECT count(*) FROM consensus => 1"), resume);
 }
 
 #[tokio::test(flavor = "multi_thread")]

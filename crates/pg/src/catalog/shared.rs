@@ -1,7 +1,6 @@
 //! The decoded catalog, of which a node keeps one copy for all its sessions.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use headwater_node::memory::{BufferCharge, Memory};
@@ -42,9 +41,12 @@ impl Version {
     }
 
     /// Takes constant time: reads share the stored bytes, whose address cannot be reused while `self` has them.
+    pub(crate) fn has_head(&self, seqno: Seqno, data: &Bytes) -> bool {
+        self.entry.as_ref().is_some_and(|own| own.seqno == seqno && std::ptr::eq(&*own.data, &**data))
+    }
+
     fn is(&self, entry: Option<&Entry>) -> bool {
-        let identity = |entry: &Entry| (entry.seqno, entry.data.as_ptr(), entry.data.len());
-        self.entry.as_ref().map(identity) == entry.map(identity)
+        entry.map_or(self.entry.is_none(), |entry| self.has_head(entry.seqno, &entry.data))
     }
 }
 
@@ -59,8 +61,6 @@ pub(crate) struct SharedCatalog {
     decoding: tokio::sync::Mutex<()>,
     /// Held during a commit with DDL. Otherwise concurrent ones would conflict, and all but one would encode again.
     pub(crate) committing: tokio::sync::Mutex<()>,
-    /// Counts this node's commits with DDL. Each is counted before its client gets the response.
-    pub(crate) changes: AtomicU64,
 }
 
 impl SharedCatalog {

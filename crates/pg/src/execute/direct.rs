@@ -1,16 +1,16 @@
 //! Executes the common single-shard statements as one request, without a transaction.
 //!
-//! The table comes from the session's cached catalog, which may be stale. `DROP TABLE` deletes all its shards, so
-//! a response that shows a live shard also shows that the table exists. In any other case these functions return
-//! `None` with nothing written, and the caller takes the general path.
+//! The table comes from the session's cached catalog, which may be stale. A live shard does not prove that the table
+//! exists, because native clients can create shards after `DROP TABLE`.
 //!
-//! Native clients can create shards while `public.consensus` is dropped. `Node::has_recent_catalog` covers that.
+//! Invariant: every write is conditional on that catalog, and every read checks afterwards that the node has applied no
+//! later one. Otherwise these functions return `None` with nothing written, and the caller takes the general path.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_node::pace;
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome as Committed};
-
-use headwater_node::{Reply, Write};
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_security::Role;
 
@@ -46,6 +46,13 @@ impl Direct<'_> {
         Ok(Some((key, shard, from, to)))
     }
 
+    /// A commit whose condition 0 is the cached catalog.
+    fn new_commit(&self) -> Commit {
+        let mut commit = Commit::new();
+        commit.conditions.push(self.node.catalog.condition());
+        commit
+    }
+
     /// Reads a head, or an ascending range that fits in one scan and in `rows_max`.
     pub(crate) async fn select(self, select: &Select, level: Consistency, rows_max: u64) -> Attempt {
         let Some((key, shard, from, to)) = self.target(&select.filter, Role::Reader)? else {
@@ -64,7 +71,8 @@ impl Direct<'_> {
         let mut rows = Rows::new(&self.node.account);
         if is_max || shape == Shape::Oracle || *seqnos_descend && limit == 1 {
             let (head, meta) = self.node.head(&shard, select.with_meta, level).await?;
-            let Some(head) = head.filter(|head| (from..=to).contains(&number_of(head.seqno))) else {
+            let head = head.filter(|head| (from..=to).contains(&number_of(head.seqno)));
+            let Some(head) = head.filter(|_| self.node.applied_catalog().is_some()) else {
                 return Ok(None);
             };
             let seqno = number_of(head.seqno);
@@ -81,15 +89,11 @@ impl Direct<'_> {
             let bytes_max = read_ahead_bytes(&self.node.account);
             let (mut entries, metas, more) =
                 self.node.scan(&shard, from, asked, bytes_max, select.with_meta, level).await?;
-            if more && (entries.len() as u64) < wanted {
+            let is_complete = !more || entries.len() as u64 >= wanted;
+            let Some(cached) = self.node.applied_catalog().filter(|_| is_complete) else { return Ok(None) };
+            // A node can respond with nothing before it has applied the commit that dropped the table.
+            if entries.is_empty() && !Arc::ptr_eq(&cached.catalog, &self.node.load_catalog(level).await?) {
                 return Ok(None);
-            }
-            if entries.is_empty() {
-                let version = self.node.catalog.version();
-                self.node.load_catalog(level).await?;
-                if self.node.catalog.version() != version {
-                    return Ok(None);
-                }
             }
             // If the start was truncated, the scan begins and ends further on.
             entries.retain(|entry| number_of(entry.seqno) <= to);
@@ -138,11 +142,13 @@ impl Direct<'_> {
         let (returning, rows) = (insert.returning.as_ref(), std::slice::from_ref(&row));
         // `RETURNING` can fail, so it is evaluated before the write.
         let inserted = written("INSERT 0", rows, returning, self.arguments, &self.node.account).await?;
-        let (data, commit) = (self.table.shape.data(&row), self.node.commit_mode().await?);
-        let write = Write::CompareAndSet { shard: shard.clone(), expected: Some(seqno_of(previous)), data };
-        let (head, lsn) = match unless_unfit(self.node.write(write, commit).await)? {
-            Some(Reply::Committed { .. }) => return Ok(Some(inserted)),
-            Some(Reply::Mismatch { head: Some(head), lsn }) => (number_of(head), lsn),
+        let commit = self.new_commit().if_head(&shard, Some(seqno_of(previous)));
+        let commit = commit.append(&shard, self.table.shape.data(&row));
+        let (head, lsn) = match unless_unfit(self.node.commit(commit).await)? {
+            Some(Committed::Committed { .. }) => return Ok(Some(inserted)),
+            Some(Committed::Conflict { condition: 1, head: Some(head), deleted: false, lsn }) => {
+                (number_of(head), lsn)
+            }
             _ => return Ok(None),
         };
         let is_duplicate = match test {
@@ -162,12 +168,11 @@ impl Direct<'_> {
         written("INSERT 0", &[], returning, self.arguments, &self.node.account).await.map(Some)
     }
 
-    /// A first write. No live shard shows that the table exists, so it is conditional on the catalog.
+    /// A first write.
     async fn create(self, insert: &Insert, shard: ShardName, row: Record) -> Attempt {
         let Some(marker) = marker_of(&shard) else { return Ok(None) };
-        let mut commit = Commit::new().if_head(&shard, None).if_head(&marker, None);
+        let mut commit = self.new_commit().if_head(&shard, None).if_head(&marker, None);
         commit = commit.begin(&shard, seqno_of(seqno(&row)), self.table.shape.data(&row));
-        commit.conditions.push(self.node.catalog.condition());
         let mut rows = vec![row];
         if let [first, _] = &*insert.rows {
             rows.insert(0, record(first, self.arguments)?);
@@ -205,12 +210,12 @@ impl Direct<'_> {
                 return Ok(None);
             }
         }
-        let truncate = Commit::new().truncate(&shard, seqno_of(to + 1));
+        let truncate = self.new_commit().truncate(&shard, seqno_of(to + 1));
         let marker = marker_of(&shard).filter(|_| from == MARKER);
         let mut commit = marker.iter().fold(truncate.clone(), |commit, marker| commit.if_head(marker, None));
         let mut outcome = unless_unfit(self.node.commit(commit).await)?;
         // The shard has, or had, a marker.
-        if let (Some(marker), Some(Committed::Conflict { lsn, .. })) = (marker, &outcome) {
+        if let (Some(marker), Some(Committed::Conflict { condition: 1, lsn, .. })) = (marker, &outcome) {
             let state =
                 self.node.states(std::slice::from_ref(&marker), Consistency::AtLeast(*lsn)).await?.0[0];
             commit = if state.span().is_some() { truncate.delete(&marker) } else { truncate };

@@ -1,8 +1,7 @@
 //! How a session reads and writes the catalog, and the database that it uses.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
 use headwater_protocol::{Consistency, Error, Lsn, Seqno};
@@ -13,9 +12,6 @@ use super::Node;
 use crate::catalog::{self, Catalog, SHARED, SharedCatalog, Version, format};
 use crate::error::{SqlError, sqlstate};
 
-/// How long a session trusts that `public.consensus` still exists, while it finds live shards there.
-const TRUSTED: Duration = Duration::from_secs(1);
-
 /// The old versions of a format 1 catalog that are kept, so that a later export continues an earlier one without a gap.
 const HISTORY_BYTES: u64 = 256 << 10;
 
@@ -24,8 +20,6 @@ pub(crate) struct CatalogCache {
     newest: Weak<Version>,
     /// Its seqno.
     version: Option<Seqno>,
-    /// When the read began, and `SharedCatalog::changes` at that time.
-    read: Option<(Instant, u64)>,
     /// The database name in the startup message.
     pub(crate) requested: String,
     /// Whether that names a created database. Once known, it never changes, so a session never moves between
@@ -35,7 +29,7 @@ pub(crate) struct CatalogCache {
 
 impl CatalogCache {
     pub(super) fn new(requested: String) -> CatalogCache {
-        CatalogCache { newest: Weak::new(), version: None, read: None, requested, is_own: None }
+        CatalogCache { newest: Weak::new(), version: None, requested, is_own: None }
     }
 
     /// The session's database in the catalog.
@@ -47,36 +41,27 @@ impl CatalogCache {
         self.is_own.is_some()
     }
 
-    pub(crate) fn version(&self) -> Option<Seqno> {
-        self.version
-    }
-
-    /// What the session read last, unless that is known to be outdated.
-    pub(crate) fn newest(&self) -> Option<Arc<Version>> {
-        self.newest.upgrade()
-    }
-
-    /// Makes the session read the catalog again.
-    pub(super) fn invalidate(&mut self) {
-        self.newest = Weak::new();
-    }
-
     /// Holds while the cached catalog is the newest.
     pub(crate) fn condition(&self) -> Condition {
-        Condition::Head { shard: catalog::SHARD.clone(), expected: self.version() }
+        Condition::Head { shard: catalog::SHARD.clone(), expected: self.version }
     }
 }
 
 impl Node {
-    /// Whether the cached catalog is current: certainly for this node's DDL, and nearly for that of other nodes.
-    pub(crate) fn has_recent_catalog(&self) -> bool {
-        self.catalog
-            .read
-            .is_some_and(|(at, changes)| changes == self.catalog_changes() && at.elapsed() < TRUSTED)
-    }
-
-    fn catalog_changes(&self) -> u64 {
-        self.shared.catalog.changes.load(Ordering::Acquire)
+    /// The cached catalog, unless this node has applied a later one.
+    ///
+    /// A node applies its log in order. So the result is also the catalog of every response that the session has had
+    /// since it cached that version.
+    pub(crate) fn applied_catalog(&self) -> Option<Arc<Version>> {
+        let (name, cached) = (catalog::SHARD.as_str(), self.catalog.newest.upgrade()?);
+        let is_head = self.shared.current.with_shard_log(|log| {
+            // A long commit is changing the catalog, and a read would block this thread.
+            !(log.is_busy() && log.is_fenced(name))
+                && log
+                    .visit_head(name, |bounds, data| cached.has_head(bounds.head, data))
+                    .unwrap_or(cached.entry.is_none())
+        });
+        is_head?.then_some(cached)
     }
 
     /// Reads the catalog, and decodes it unless another session has.
@@ -90,7 +75,6 @@ impl Node {
         consistency: Consistency,
         with_lsn: bool,
     ) -> Result<(Arc<Version>, Lsn), SqlError> {
-        let read = Some((Instant::now(), self.catalog_changes()));
         let mut is_repeated = false;
         let (version, meta) = loop {
             let (entry, meta) = self.head(&catalog::SHARD, with_lsn, consistency).await?;
@@ -104,7 +88,7 @@ impl Node {
             }
         };
         let cache = &mut self.catalog;
-        (cache.newest, cache.version, cache.read) = (Arc::downgrade(&version), version.seqno(), read);
+        (cache.newest, cache.version) = (Arc::downgrade(&version), version.seqno());
         if cache.is_own.is_none() {
             let is_own = version.catalog.databases.contains_key(&cache.requested);
             cache.is_own = (is_own || self.is_rw || consistency == Consistency::Strong).then_some(is_own);
@@ -127,7 +111,7 @@ impl Node {
 
     /// The version on which a commit is built, and which [`CatalogCache::condition`] then requires.
     pub(crate) async fn catalog_for_commit(&mut self, has_ddl: bool) -> Result<Arc<Version>, SqlError> {
-        match self.catalog.newest() {
+        match self.applied_catalog() {
             Some(version) if !has_ddl => Ok(version),
             // The RW's own state is current. An RO's may not be, and the commit then conflicts and is rebuilt.
             _ => Ok(self.load_version(Consistency::Eventual, false).await?.0),
@@ -163,7 +147,6 @@ impl Node {
 
     /// Follows every commit with DDL, and removes old versions. `written` is the result of [`Node::write_catalog`].
     pub(crate) async fn finish_ddl(&mut self, written: Option<Seqno>, result: Result<&Outcome, &SqlError>) {
-        self.shared.catalog.changes.fetch_add(1, Ordering::Release);
         let cut = match result {
             Ok(Outcome::Committed { .. }) => written,
             // The versions that an earlier release kept may be what fills the quota.

@@ -9,10 +9,11 @@
 
 use std::time::Instant;
 
-use headwater_client::{Cas, Client, ClientError};
+use headwater_client::{Client, ClientError};
 use headwater_forward::Forwarder;
-use headwater_node::{Operation, Read, Reply, Write, WriteTarget};
-use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn};
+use headwater_node::{Reply, WriteTarget};
+use headwater_protocol::commit::Commit;
+use headwater_protocol::{CommitMode, Error, ErrorKind, Lsn};
 
 use super::{History, Node};
 use crate::error::{SqlError, sqlstate};
@@ -24,8 +25,8 @@ pub(super) struct Forwarding {
     history: History,
     /// Whether the current transaction is based on `history` too.
     is_bound: bool,
-    /// The LSN of the last forwarded write, until this node is known to have applied it.
-    pub(super) unapplied: Option<Lsn>,
+    /// The highest LSN in a response to a write. This node may not have applied it, even if it was the RW then.
+    pub(super) written: Lsn,
 }
 
 impl Node {
@@ -48,7 +49,6 @@ impl Node {
         Box::pin(self.target(forwarder, self.deadline(Instant::now()))).await?;
         if self.forwarding.history.check(self).is_err() {
             self.forwarding.history = History::of(self);
-            self.catalog.invalidate();
         }
         self.forwarding.is_bound = true;
         Ok(())
@@ -62,7 +62,7 @@ impl Node {
     pub(super) async fn forward(
         &mut self,
         forwarder: &Forwarder,
-        write: Write,
+        commit: Commit,
         mode: Option<CommitMode>,
     ) -> Result<Reply, SqlError> {
         let deadline = self.deadline(Instant::now());
@@ -71,62 +71,28 @@ impl Node {
             // Checked second, so that the target is that of the same log.
             self.forwarding.history.check(self)?;
             let reply = match target.upstream {
-                None => self.write_here(write.clone(), mode).await?,
+                None => self.write_here(commit.clone(), mode).await?,
                 Some((_, epoch)) => {
                     let left = deadline.saturating_duration_since(Instant::now());
-                    let send = |client: Client| {
-                        send(client.in_epoch(epoch).with_commit(mode).with_deadline(left), &write)
+                    // This node would reject it as the RW too.
+                    commit.check(self.shared.entry_bytes_max)?;
+                    let send = async |client: Client| {
+                        client.in_epoch(epoch).with_commit(mode).with_deadline(left).commit(&commit).await
                     };
-                    match self.wait(forwarder.send(target, self.checked_bytes(&write)?, send), true).await? {
-                        Ok(reply) => {
-                            self.forwarding.unapplied = reply.lsn();
-                            reply
-                        }
+                    match self.wait(forwarder.send(target, commit.bytes(), send), true).await? {
+                        Ok(outcome) => Reply::Commit(outcome),
                         Err(ClientError::Refused(error)) => error.into(),
                         Err(error) => return Err(failure(error)),
                     }
                 }
             };
             if !matches!(reply, Reply::Error(Error::NotWritable { .. } | Error::Stopping)) {
+                self.forwarding.written = self.forwarding.written.max(reply.lsn().unwrap_or_default());
                 return Ok(reply);
             }
             self.wait(Forwarder::pause(deadline), false).await?.map_err(failure)?;
         }
     }
-
-    /// The size of a write. It fails for one that this node would reject as the RW.
-    fn checked_bytes(&self, write: &Write) -> Result<usize, Error> {
-        let bytes_max = self.shared.entry_bytes_max;
-        match write {
-            Write::CompareAndSet { data, .. } if data.len() > bytes_max => Err(Error::InvalidArgument(
-                format!("the entry has {} bytes, but entry_bytes_max is {bytes_max}", data.len()),
-            )),
-            Write::CompareAndSet { shard, data, .. } => Ok(shard.as_str().len() + data.len()),
-            Write::Commit(commit) => commit.check(bytes_max).map(|()| commit.bytes()),
-            other => unreachable!("SQL makes no such write: {other:?}"),
-        }
-    }
-
-    /// Waits until this node has applied `lsn`, so that a weak read sees the session's own writes, as on the RW.
-    pub(super) async fn apply_forwarded(&mut self, lsn: Lsn) -> Result<(), SqlError> {
-        let barrier = || Read::Heads { shards: Vec::new(), with_data: false };
-        self.ask(|| Operation::Read(barrier(), Consistency::AtLeast(lsn))).await?;
-        self.forwarding.unapplied = None;
-        Ok(())
-    }
-}
-
-async fn send(client: Client, write: &Write) -> Result<Reply, ClientError> {
-    Ok(match write {
-        Write::CompareAndSet { shard, expected, data } => {
-            match client.compare_and_set(shard, *expected, data.clone()).await? {
-                Cas::Committed(seqno, lsn) => Reply::Committed { seqno, lsn },
-                Cas::Mismatch { head, lsn } => Reply::Mismatch { head, lsn },
-            }
-        }
-        Write::Commit(commit) => Reply::Commit(client.commit(commit).await?),
-        other => unreachable!("SQL makes no such write: {other:?}"),
-    })
 }
 
 fn failure(error: ClientError) -> SqlError {

@@ -1,7 +1,7 @@
 //! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
 
 use headwater_node::reserved::CATALOG;
-use headwater_node::{Read, Reply, Write, pace};
+use headwater_node::{Read, Reply, pace};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::{
@@ -156,7 +156,7 @@ impl Node {
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {
         let mode = if commit.operations.is_empty() { None } else { self.commit_mode().await? };
         let on_catalog = commit.conditions.iter().rposition(|condition| condition.name() == CATALOG);
-        match self.write(Write::Commit(commit), mode).await? {
+        match self.write(commit, mode).await? {
             // An earlier release let native clients delete the catalog. No condition on it can hold then.
             Reply::Commit(Outcome::Conflict { condition, deleted: true, .. })
                 if on_catalog == Some(condition as usize) =>
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// The commit mode for `synchronous_commit`; `None` is the RW's default.
-    pub(crate) async fn commit_mode(&mut self) -> Result<Option<CommitMode>, SqlError> {
+    async fn commit_mode(&mut self) -> Result<Option<CommitMode>, SqlError> {
         match self.synchronous_commit {
             SynchronousCommit::On => Ok(None),
             SynchronousCommit::Local => Ok(Some(CommitMode::Local)),

@@ -112,8 +112,9 @@ impl Session {
         // Running the statement finds out if the native table was dropped.
         if self.block.transaction.is_blank()
             && let Some(table) = self.cached_table(&name).filter(|table| table.prefix.is_empty())
+            && let Ok(prepared) = matched(Some((name.clone(), table))).await
         {
-            return matched(Some((name, table))).await;
+            return Ok(prepared);
         }
         // An RO must be able to reject a write without its RW. The RW's own state is always current.
         if writes
@@ -145,11 +146,9 @@ impl Session {
     /// The table in the cached catalog, if a name can mean no other for as long as that table exists.
     pub(super) fn cached_table(&self, name: &TableName) -> Option<Arc<Table>> {
         let (cache, path) = (&self.node.catalog, &self.settings.search_path);
-        let newest = cache.newest()?;
-        let (schema, table) = newest.catalog.find(cache.database(), name, path)?;
-        let is_trusted = !table.prefix.is_empty() || self.node.has_recent_catalog();
-        (cache.knows_database() && is_trusted && name.schemas(path).first() == Some(schema))
-            .then(|| table.clone())
+        let applied = self.node.applied_catalog()?;
+        let (schema, table) = applied.catalog.find(cache.database(), name, path)?;
+        (cache.knows_database() && name.schemas(path).first() == Some(schema)).then(|| table.clone())
     }
 }
 

@@ -47,7 +47,7 @@ impl Session {
             self.node.bind().await?;
         }
         let mut cached = self.cached_table(name);
-        if cached.is_none() && self.node.is_rw && !self.node.has_recent_catalog() {
+        if cached.is_none() && self.node.is_rw && self.node.applied_catalog().is_none() {
             // The RW's own state is current, and reading it needs no lease.
             Box::pin(self.node.load_catalog(Consistency::Eventual)).await?;
             cached = self.cached_table(name);
