@@ -262,7 +262,9 @@ impl Rw {
         report.embedded =
             Some(self.committer.replicas.embedded.status(self.committer.visible().get(), holders));
         report.tolerance = Some(self.tolerance());
-        report.write_losses = self.attacher.members.list_with_formats().annotations.losses;
+        let annotations = self.attacher.members.list_with_formats().annotations;
+        report.write_losses.clone_from(&annotations.losses);
+        report.failover.get_or_insert_default().annotations = annotations;
         report.log_format = Some(self.committer.log.format());
         report.history = LayerStore::status(&self.committer.log);
         report.retention = Some(self.retention.status());

@@ -201,7 +201,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
         let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
         let mut order = WithFormats::from(order);
-        order.annotations = choice.annotations(pledge.epoch, &self.promises);
+        order.annotations = choice.annotations(pledge.epoch);
         match execute(self.context.plane, &choice.candidate.node.address, order, PERSIST_TIMEOUT).await {
             Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
             _ => Ok(choice),

@@ -118,14 +118,14 @@ pub struct Choice {
     pub may_lose_writes: bool,
     /// F15. The names of the unfit nodes that are more up to date than the candidate.
     pub skipped: Vec<String>,
+    /// The annotations of `members`.
+    inherited: Annotations,
 }
 
 impl Choice {
     /// F23. What the candidate stores before it starts `epoch`: the annotations of the latest list, and any new loss.
-    pub fn annotations(&self, epoch: Epoch, promises: &[Promise]) -> Annotations {
-        let mut annotations = Annotations::default();
-        let latest = promises.iter().filter(|promise| promise.node.members == self.members);
-        latest.flat_map(|promise| &promise.node.log).for_each(|log| annotations.merge(&log.annotations));
+    pub fn annotations(&self, epoch: Epoch) -> Annotations {
+        let mut annotations = self.inherited.clone();
         // A cluster that was restored from an archive has no commit mode yet, and has acknowledged nothing.
         if self.may_lose_writes && self.candidate.node.commit.is_some() {
             annotations.add_loss(WriteLoss::new(epoch, self.candidate.last.lsn, false));

@@ -53,6 +53,8 @@ struct Inner {
     /// The newest log format that each member reads. Changing one creates a new revision of `list`.
     formats: Formats,
     annotations: Annotations,
+    /// The latest revision that changed more than the annotations.
+    nodes_revision: u64,
     /// The highest revision that each member is known to have persisted in this epoch.
     known: HashMap<Uuid, u64>,
 }
@@ -69,8 +71,11 @@ impl Inner {
     }
 
     /// How many more acknowledgements are needed before all members count, and the members that can supply them.
+    ///
+    /// An annotation leaves the earlier ones valid. One of them may be the failed RW's, which cannot be repeated.
     fn lacking(&self, needed: usize) -> (usize, Vec<&Member>) {
-        missing_confirmations(&self.list, needed, |member| self.has_latest(member))
+        let has_nodes = |member: &Member| self.known.get(&member.node) >= Some(&self.nodes_revision);
+        missing_confirmations(&self.list, needed, has_nodes)
     }
 }
 
@@ -100,8 +105,13 @@ impl Members {
         let author = author.filter(|_| is_same_mode && nodes.iter().any(|member| member.node == own.node));
         enroll(&mut nodes, own);
         let epoch = history.epoch();
-        let inner =
-            Inner { list: List { epoch, ..List::default() }, formats, annotations, known: HashMap::new() };
+        let inner = Inner {
+            list: List { epoch, ..List::default() },
+            formats,
+            annotations,
+            nodes_revision: 0,
+            known: HashMap::new(),
+        };
         let (inner, changing, needs_distribution) = (Mutex::new(inner), Mutex::default(), Notify::new());
         let members =
             Members { dir, replicas, gate, needed, recovered: None, inner, changing, needs_distribution };
@@ -134,12 +144,7 @@ impl Members {
             return Ok(());
         }
         stored.value.revision += 1;
-        self.persist(stored)?;
-        // The nodes are the same, so a detached member's acknowledgement still holds. It may be the failed RW's.
-        for (node, known) in &mut self.inner.lock().known {
-            *known += u64::from(*known == before.value.revision && !self.replicas.has(*node));
-        }
-        Ok(())
+        self.persist(stored)
     }
 
     /// Enrolls an attaching RO that reads up to `format`, if it is a voter. Returns the list that it must persist.
@@ -315,6 +320,9 @@ impl Members {
             .set_members(list.nodes.iter().map(|member| (member.clone(), formats.of(member.node))).collect());
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
+        if (&inner.list.nodes, &inner.formats) != (&list.nodes, &formats) {
+            inner.nodes_revision = list.revision;
+        }
         self.replicas.set_counted(counted(&list, self.dir.node()).collect());
         (inner.list, inner.formats, inner.annotations) = (list, formats, annotations);
         self.needs_distribution.notify_one();

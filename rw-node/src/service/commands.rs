@@ -33,7 +33,7 @@ impl Rw {
             }
             (_, Ok(AdminCommand::AcknowledgeLoss { epoch })) => {
                 info!(%epoch, "an operator acknowledged the lost writes");
-                self.clone().annotate(move |it| it.losses.retain(|loss| loss.epoch > epoch), deadline).boxed()
+                self.clone().annotate(move |it| it.acknowledge(epoch), deadline).boxed()
             }
             (Err(error), _) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::order::Pledge;
-use headwater_protocol::replication::Member;
+use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
 
@@ -250,7 +251,18 @@ impl Attempt {
             && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
         let (members, skipped) = (quorum.members, Vec::new());
-        Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped })
+        let inherited = self.annotations_of(&members, promises);
+        Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped, inherited })
+    }
+
+    /// F23. The RW may be the only node that has the latest list.
+    fn annotations_of(&self, list: &Members, promises: &[Promise]) -> Annotations {
+        let nodes = self.survey.nodes.iter().chain(promises.iter().map(|promise| &promise.node));
+        let mut annotations = Annotations::default();
+        for log in nodes.filter(|node| node.members == *list).flat_map(|node| &node.log) {
+            annotations.merge(&log.annotations);
+        }
+        annotations
     }
 
     /// F7. The RW that has stepped down, if this attempt must not leave the cluster without one.

@@ -93,7 +93,7 @@ fn f23_a_promotion_during_a_mode_change_adds_its_loss_to_those_of_the_latest_lis
     ros[1].members.nodes.iter_mut().for_each(|member| member.counts = false);
     log(&mut ros[1]).annotations.add_loss(WriteLoss::new(FIRST, Lsn::ZERO, true));
     let choice = promote(Mode::Failover, Some("n1"), &ros).unwrap();
-    let losses = choice.annotations(NEXT_TERM, &promises(&ros)).losses;
+    let losses = choice.annotations(NEXT_TERM).losses;
     assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.epoch)), [FIRST, NEXT_TERM]);
 }
 
@@ -117,4 +117,18 @@ fn f23_a_loss_is_proven_only_by_a_write_that_the_log_lacks() {
     assert_eq!(loss(5000, FIRST.next(), 4200), lost, "another epoch has the same LSN");
     assert_eq!(loss(400, FIRST, 400), lost, "the record that differs is a write");
     assert_eq!(loss(5000, NEXT_TERM, 5000), None, "no promotion explains it");
+}
+
+#[test]
+fn f23_a_candidate_takes_an_acknowledgement_and_a_loss_that_only_the_rw_knows() {
+    let [old, new] = [FIRST, FIRST.next()].map(|epoch| WriteLoss::new(epoch, Lsn::ZERO, true));
+    let mut nodes = cluster(3, 1);
+    nodes.iter_mut().for_each(|node| log(node).annotations.add_loss(old));
+    nodes[0].members.revision += 1;
+    log(&mut nodes[0]).annotations.acknowledge(FIRST);
+    log(&mut nodes[0]).annotations.add_loss(new);
+    let choice = promote(Mode::Failover, Some("n1"), &nodes).unwrap();
+    let mut stored = log(&mut nodes[1]).annotations.clone();
+    stored.merge(&choice.annotations(NEXT_TERM));
+    assert_eq!(stored.losses, [new]);
 }

@@ -36,7 +36,7 @@ pub struct FailoverStatus {
     pub promotion_quorum: Option<usize>,
     /// On an RO: its setting `commit`, if it has one.
     pub commit_setting: Option<CommitMode>,
-    /// On an RO: the annotations of its member list.
+    /// The annotations of its member list.
     pub annotations: Annotations,
 }
 

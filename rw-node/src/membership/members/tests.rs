@@ -257,7 +257,8 @@ fn f10_a_promotion_that_changes_k_waits_for_the_previous_rw() {
     assert_eq!(counted_after, [0, 3]);
 }
 
-/// The failed RW has confirmed its own list. An annotation must not make new members wait for it again.
+/// The failed RW has confirmed its own list. An annotation must not make new members wait for it again, and must still
+/// reach it, even if it had already received the handshake's list.
 #[test]
 fn f23_an_annotation_keeps_a_detached_members_acknowledgement() {
     let mut cluster = Cluster::begin(1);
@@ -265,5 +266,6 @@ fn f23_an_annotation_keeps_a_detached_members_acknowledgement() {
     cluster.start_epoch(1);
     cluster.members.annotate(|annotations| annotations.commit_pinned = true).unwrap();
     let inner = cluster.members.inner.lock();
-    assert!(inner.list.nodes.iter().all(|member| inner.has_latest(member)));
+    assert_eq!(inner.lacking(1).0, 0);
+    assert!(!inner.has_latest(&inner.list.nodes[0]));
 }

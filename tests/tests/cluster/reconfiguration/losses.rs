@@ -79,6 +79,8 @@ async fn f23_an_election_after_the_crash_of_a_local_rw_reports_a_possible_loss()
 async fn f23_a_dropped_close_record_is_no_loss() {
     let etcd = Etcd::start().await;
     let mut cluster = start(&[("etcd", etcd.endpoint())], 2).await;
+    append(&cluster.client().await, "kept").await;
+    cluster.all_persisted().await;
     // This RO applies the close record, and cannot win the election.
     stop(&mut cluster.ros[1]).await;
     cluster.ros[1].set("voter", "off").start().await;
