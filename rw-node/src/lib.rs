@@ -179,6 +179,8 @@ pub fn run_epoch(
     if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas))
         && !host.control().block_on(floor::record_start(&**key, &wal))
     {
+        // Otherwise a setting would make every later epoch fail in the same way.
+        dir.pin_commit()?;
         return Ok((Ended::StoodDown, None));
     }
     let members = open_members(host, config, &wal, &committer)?;

@@ -219,6 +219,13 @@ impl DataDir {
         Ok(())
     }
 
+    /// Makes the stored commit mode override the nodes' settings, without a new revision of the member list.
+    pub fn pin_commit(&self) -> Result<(), OpenError> {
+        let mut members = self.members_with_formats()?;
+        members.annotations.commit_pinned = true;
+        Ok(self.set_members_with_formats(&members)?)
+    }
+
     /// The commit mode from which this node derives promotion quorums.
     pub fn quorum_commit(&self) -> Result<Option<CommitMode>, OpenError> {
         let stored = self.commit()?;

@@ -200,6 +200,7 @@ impl Elector {
                 refusal @ (Refusal::NoQuorum { .. }
                 | Refusal::InDoubt { .. }
                 | Refusal::Outdated { .. }
+                | Refusal::MayBeOutdated { .. }
                 | Refusal::NoMemberList
                 | Refusal::CopiedMemberList(_)
                 | Refusal::Lost(_)),

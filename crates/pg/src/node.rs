@@ -191,12 +191,12 @@ impl Node {
     async fn read(&mut self, read: impl Fn() -> Read, mut level: Consistency) -> Result<Reply, SqlError> {
         loop {
             let reply = self.ask(|| Operation::Read(read(), level)).await?;
-            let own_writes = Consistency::AtLeast(self.forwarding.written);
             let has_own_writes = reply.lsn().is_none_or(|lsn| lsn >= self.forwarding.written);
-            if has_own_writes || level == Consistency::Strong || level == own_writes {
+            if has_own_writes || level == Consistency::Strong {
                 return Ok(reply);
             }
-            level = own_writes;
+            // Not `AtLeast`: after a failover that has lost that write, the log may never reach its LSN.
+            level = Consistency::Strong;
         }
     }
 
@@ -207,7 +207,10 @@ impl Node {
             let reply = self.shared.current.call_across_roles(&operation, origin, self.stop());
             let reply = self.wait(reply, false).await?;
             // An RW rejects strong reads at once while it lacks a lease. With forwarding, the client has no better node.
-            let may_recover = self.forwards() && matches!(reply, Reply::Error(Error::ReplicaBehind { .. }));
+            let is_behind = |error: &Error| {
+                matches!(error, Error::ReplicaBehind { .. }) && !error.is_history_unreadable()
+            };
+            let may_recover = self.forwards() && reply.error().is_some_and(is_behind);
             if !may_recover || self.wait(Box::pin(Forwarder::pause(origin.deadline)), false).await?.is_err() {
                 break reply;
             }

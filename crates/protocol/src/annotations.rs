@@ -16,8 +16,8 @@ pub struct Annotations {
     pub commit_pinned: bool,
     /// The losses that no operator has acknowledged, oldest first (F23).
     pub losses: Vec<WriteLoss>,
-    /// How often an operator has acknowledged losses. The `losses` of a node with a lower count are outdated.
-    pub acknowledgements: u64,
+    /// The latest epoch whose loss an operator has acknowledged.
+    pub acknowledged: Epoch,
 }
 
 /// A promotion that lost acknowledged writes, or may have.
@@ -55,8 +55,8 @@ impl Annotations {
     /// Adds what `other` knows.
     pub fn merge(&mut self, other: &Annotations) {
         self.commit_pinned |= other.commit_pinned;
-        if other.acknowledgements > self.acknowledgements {
-            (self.losses, self.acknowledgements) = (Vec::new(), other.acknowledgements);
+        if other.acknowledged > self.acknowledged {
+            self.acknowledge(other.acknowledged);
         }
         other.losses.iter().for_each(|loss| self.add_loss(*loss));
     }
@@ -64,7 +64,7 @@ impl Annotations {
     /// Removes the losses up to `epoch`.
     pub fn acknowledge(&mut self, epoch: Epoch) {
         self.losses.retain(|loss| loss.epoch > epoch);
-        self.acknowledgements = self.acknowledgements.saturating_add(1);
+        self.acknowledged = self.acknowledged.max(epoch);
     }
 
     /// Records `loss`, once for each epoch. Of too many, the first and the latest ones stay.

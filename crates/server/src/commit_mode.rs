@@ -38,9 +38,7 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     let next = own.after_promotion(stored, &views);
     // Once the epoch is on disk, a restart no longer counts as a promotion. So the decision must be stored first.
     if next != own {
-        let mut list = dir.members_with_formats()?;
-        list.annotations.commit_pinned = next.pinned;
-        dir.set_members_with_formats(&list)?;
+        dir.pin_commit()?;
     }
     Ok(next)
 }

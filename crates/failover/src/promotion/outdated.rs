@@ -34,7 +34,7 @@ impl Evidence {
                 return Ok(false);
             }
             let (node, absent) = (candidate.node.name.clone(), doubt::absent(quorum, promised));
-            return if absent.is_empty() { Ok(true) } else { Err(Refusal::InDoubt { node, absent }) };
+            return if absent.is_empty() { Ok(true) } else { Err(Refusal::MayBeOutdated { node, absent }) };
         }
         if quorum.missing(promised.clone()).is_empty() && promised.into_iter().any(|node| node.id == floor.rw)
         {

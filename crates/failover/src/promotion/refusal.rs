@@ -108,4 +108,15 @@ pub enum Refusal {
         /// The floor's LSN.
         lsn: Lsn,
     },
+    /// Only copies and non-members reach the floor in etcd, so it does not show that they are current (F22).
+    #[error(
+        "{node} may be outdated: its data directory is a copy, or it is no member. Start {absent}, or accept \
+         a loss of writes with `headwater promote`", absent = .absent.join(" or ")
+    )]
+    MayBeOutdated {
+        /// The most up-to-date node.
+        node: String,
+        /// The names and addresses of the members that have not promised.
+        absent: Vec<String>,
+    },
 }

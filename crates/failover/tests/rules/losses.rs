@@ -57,7 +57,7 @@ fn f22_a_copy_or_a_non_member_does_not_show_that_it_is_current() {
         };
         make_suspect(0);
         make_suspect(2);
-        assert!(matches!(elect(&nodes[2..], 50, false, FIRST), Err(Refusal::InDoubt { .. })));
+        assert!(matches!(elect(&nodes[2..], 50, false, FIRST), Err(Refusal::MayBeOutdated { .. })));
         assert_eq!(elect(&nodes[2..], 100, true, FIRST), Ok(false), "it has the last write");
         assert_eq!(elect(&nodes[1..], 50, false, FIRST), Ok(true), "an intact member has no more");
         log(&mut nodes[1]).doubt = Some(Epoch::MAX);

@@ -132,11 +132,20 @@ async fn f22_the_mode_stays_if_etcd_cannot_record_the_change_to_local() {
         root.role_grant_permission("ann", permission).await.unwrap();
     }
     let url = format!("http://ann:sesame@{}", etcd.endpoint());
-    let cluster = start(&[("etcd", &url), ("cluster", "c"), ("commit", "flushed 1")], 2).await;
+    let mut cluster = start(&[("etcd", &url), ("cluster", "c"), ("commit", "flushed 1")], 2).await;
 
-    fail(&cluster.rw, "commit-mode local", "interrupted the change").await;
-    cluster.rw.logged("cannot record the change").await;
-    let rw = next_rw(cluster.nodes()).await;
+    for ro in &mut cluster.ros {
+        stop(ro).await;
+        ro.set("commit", "local").start().await;
+        ro.attached().await;
+    }
+    stop(&mut cluster.rw).await;
+    let rw = next_rw(&cluster.ros).await;
+    assert!(cluster.ros.iter().any(|ro| ro.log().contains("cannot record the change")));
+    let epoch = rw.status().await.epoch;
+    fail(rw, "commit-mode local", "interrupted the change").await;
+    let (name, _) = settled(&Vec::from_iter(&cluster.ros), epoch).await;
+    let rw = cluster.ros.iter().find(|ro| ro.name() == name).unwrap();
     assert_eq!(succeed(rw, "commit-mode").await["commit"], "flushed 1");
     succeed(rw, "append s after").await;
     assert_eq!(problem(rw, "writes-lost").await, None);
