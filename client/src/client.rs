@@ -2,13 +2,18 @@ mod commit;
 mod meta;
 pub(crate) mod retention;
 mod shard_info;
+mod shard_write;
+mod fallback;
+pub(crate) mod producer;
+mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::status::{NodeReport, NodeStatus};
-use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Epoch, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -24,17 +29,14 @@ use crate::timing::{Retries, STATUS_TIMEOUT, expiry};
 /// The timeout of a read on one node, unless it is the last node to try.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
-/// The longest pause of a write that waits for an RW. It adds to the duration of a failover.
-const RW_POLL_MAX: Duration = Duration::from_millis(150);
-
 /// A cluster client with routing, retries, failover and session consistency.
 ///
 /// - A read is retried, also on other nodes, until it succeeds or the deadline passes. Its consistency is
 ///   never lowered. Retries use jittered exponential backoff.
-/// - A write is retried only if it certainly did not commit. An indeterminate error is returned to the caller.
+/// - A write carries a request id, and is retried until the deadline without taking effect twice. An indeterminate
+///   error means that it got no result in time. Before log format 4, that error is returned at once.
 ///   A full disk, too few replicas and an exhausted memory quota are returned at once: they need an operator.
-/// - A request stops waiting for a silent RW once its successor responds. A write that was sent then fails with an
-///   indeterminate [`ClientError::ConnectionLost`].
+/// - A request stops waiting for a silent RW once its successor responds.
 /// - A session has monotonic reads and reads its own writes, even with [`Consistency::Eventual`].
 /// - The client pins one cluster id and checks it on every connection, including reconnects, redirects and
 ///   resumed watches. It sends no read or write to a node that has not joined yet, or has another id; the
@@ -50,6 +52,8 @@ pub struct Client {
     commit: Option<CommitMode>,
     /// The only epoch whose RW may receive writes.
     epoch: Option<Epoch>,
+    /// The id of every write; `None` generates one for each.
+    request_id: Option<Arc<RequestId>>,
     deadline: Duration,
 }
 
@@ -112,6 +116,7 @@ impl Client {
             session: Arc::default(),
             commit: None,
             epoch: None,
+            request_id: None,
         }
     }
 
@@ -134,7 +139,7 @@ impl Client {
     }
 
     /// A clone that writes only to the RW of `epoch`. Once it reaches another, a write fails with
-    /// [`Error::NotWritable`].
+    /// `NotWritable`.
     #[doc(hidden)]
     pub fn in_epoch(&self, epoch: Epoch) -> Client {
         Client { epoch: Some(epoch), ..self.clone() }
@@ -147,10 +152,38 @@ impl Client {
 
     /// A clone whose writes use this commit mode; `None` selects the RW's default.
     ///
-    /// If the commit condition is not met in time, a write returns [`Error::Unknown`]: it is in the log, and becomes
-    /// visible later.
+    /// If the commit condition is not met in time, a write returns an indeterminate error: it is in the log, and
+    /// becomes visible later.
     pub fn with_commit(&self, mode: impl Into<Option<CommitMode>>) -> Client {
         Client { commit: mode.into(), ..self.clone() }
+    }
+
+    /// A clone for one write that is safe to repeat, also from another process. `id` has 1 to 255 bytes.
+    ///
+    /// While the cluster remembers the id, the same write by the same user returns its first result, including a mismatch.
+    /// Another write with that id [fails](ClientError::is_request_id_reused). An error that is not about the
+    /// write or its shards says nothing about earlier calls, so repeat the write. It needs log format 4.
+    ///
+    /// ```no_run
+    /// # use headwater_client::{Client, ClientError, ShardName};
+    /// # async fn pay(client: Client, orders: ShardName) -> Result<(), ClientError> {
+    /// let (seqno, _) = client.with_request_id("payment-4711").append(&orders, "paid".into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn with_request_id(&self, id: impl Into<String>) -> Client {
+        self.with_id(Some(RequestId::Chosen { text: id.into(), user: None }))
+    }
+
+    /// Like [`Client::with_request_id`], for any kind of id.
+    #[doc(hidden)]
+    pub fn with_id(&self, id: Option<RequestId>) -> Client {
+        Client { request_id: id.map(Arc::new), ..self.clone() }
+    }
+
+    /// Fails if the caller has set a request id, which `method` cannot use.
+    fn reject_request_id(&self, method: &str) -> Result<(), ClientError> {
+        let why = || format!("`{method}` cannot have a request id; use `append`");
+        self.request_id.as_ref().map_or(Ok(()), |_| Err(ClientError::InvalidArgument(why())))
     }
 
     /// A clone whose operations have this time limit, in place of [`Options::deadline`].
@@ -243,20 +276,11 @@ impl Client {
         expected: Option<Seqno>,
         data: Bytes,
     ) -> Result<Cas, ClientError> {
-        let write = || operation::compare_and_set(shard, expected, data.clone(), self.commit);
-        self.write(write, self.expiry()).await
+        self.write_once(operation::compare_and_set(shard, expected, data, self.commit), self.expiry()).await
     }
 
-    /// Appends `data` after the current head, by repeating a compare-and-set until it succeeds or the
-    /// deadline passes. Returns the entry's seqno and the end LSN of its record.
-    ///
-    /// After an indeterminate error, the entry may be in the log, so a retry can duplicate it.
-    /// [`Client::append_once`] is safe to repeat.
-    pub async fn append(&self, shard: &ShardName, data: Bytes) -> Result<(Seqno, Lsn), ClientError> {
-        self.append_traced(shard, data, |_| {}).await
-    }
-
-    /// Like [`Client::append`], but passes the expected head of each compare-and-set to `attempt` before sending it.
+    /// Like [`Client::append`], but repeats a compare-and-set, and passes each expected head to `attempt` first. That is
+    /// slow on a shard with many writers.
     ///
     /// After an indeterminate error, only the last attempt can take effect. Repeating that
     /// [compare-and-set](Client::compare_and_set) cannot duplicate the entry.
@@ -266,6 +290,7 @@ impl Client {
         data: Bytes,
         mut attempt: impl FnMut(Option<Seqno>),
     ) -> Result<(Seqno, Lsn), ClientError> {
+        self.reject_request_id("append_traced")?;
         let expires = self.expiry();
         // A stale head is safe here: the compare-and-set then returns a mismatch with the current one.
         let head = |consistency| operation::head(shard, consistency);
@@ -273,8 +298,8 @@ impl Client {
             self.read(Consistency::Eventual, head, expires).await?.entry.map(|entry| entry.seqno);
         loop {
             attempt(expected);
-            let write = || operation::compare_and_set(shard, expected, data.clone(), self.commit);
-            match self.write(write, expires).await? {
+            let write = operation::compare_and_set(shard, expected, data.clone(), self.commit);
+            match self.write_once(write, expires).await? {
                 Cas::Committed(seqno, lsn) => return Ok((seqno, lsn)),
                 Cas::Mismatch { head, .. } => expected = head,
             }
@@ -283,12 +308,12 @@ impl Client {
 
     /// Writes a shard's first entry at `seqno`, which may be above 0. Returns the end LSN of its record.
     pub async fn begin(&self, shard: &ShardName, seqno: Seqno, data: Bytes) -> Result<Lsn, ClientError> {
-        self.write(|| operation::begin(shard, seqno, data.clone(), self.commit), self.expiry()).await
+        self.write_once(operation::begin(shard, seqno, data, self.commit), self.expiry()).await
     }
 
     /// Removes entries below `cut`, never the head.
     pub async fn truncate(&self, shard: &ShardName, cut: Seqno) -> Result<Truncated, ClientError> {
-        self.write(|| operation::truncate(shard, cut, self.commit), self.expiry()).await
+        self.write_once(operation::truncate(shard, cut, self.commit), self.expiry()).await
     }
 
     /// The status of every seed and discovered node. Works while the RW is down. A node of another cluster
@@ -391,71 +416,6 @@ impl Client {
         }
     }
 
-    pub(crate) async fn write<T, R: Message>(
-        &self,
-        operation: impl Fn() -> Operation<T, R>,
-        expires: Instant,
-    ) -> Result<T, ClientError> {
-        let mut retries = Retries::until(expires);
-        let (mut hint_followed, mut rw_confirmed) = (false, false);
-        let mut previous_error = None;
-        // An RW that failed recently may be superseded. Check first, because a write that times out cannot be retried.
-        if let Some(failed_at) = self.nodes.rw().and_then(|rw| rw.failed_at()) {
-            self.nodes.survey_since(failed_at, expires).await;
-        }
-        self.nodes.refresh();
-        loop {
-            let began = Instant::now();
-            let result = match self.nodes.rw() {
-                Some(rw) => rw.perform(&self.nodes, operation(), self.epoch, expires).await,
-                None => Err(self.no_node()),
-            };
-            let error = match result {
-                Ok((value, lsn)) => {
-                    self.session.observe(lsn.unwrap_or_default());
-                    return Ok(value);
-                }
-                // The deadline interrupted this attempt before it sent anything, so the previous error says more.
-                Err(
-                    error @ (ClientError::Timeout { in_flight_write: false, .. }
-                    | ClientError::Unreachable { .. }),
-                ) if Instant::now() >= expires => return Err(previous_error.unwrap_or(error)),
-                Err(error) => error,
-            };
-            match &error {
-                ClientError::Refused(Error::NotWritable { .. }) if self.epoch.is_some() => {
-                    // The last survey may have found only a superseded RW, and the caller is about to retry.
-                    self.nodes.refresh_after(RW_POLL_MAX);
-                    return Err(error);
-                }
-                ClientError::Refused(Error::NotWritable { rw }) if !rw.is_empty() && !hint_followed => {
-                    hint_followed = true;
-                    self.nodes.follow_hint(rw);
-                    continue;
-                }
-                // The node is too old for this request, but may no longer be the RW. Survey and retry once.
-                error if error.is_old_protocol() && !rw_confirmed => rw_confirmed = true,
-                error if !is_write_retryable(error) => return Err(error.clone()),
-                _ => {}
-            }
-            let is_overloaded = matches!(error, ClientError::Refused(Error::Overloaded(_)));
-            if !is_overloaded {
-                retries.shorten_to(RW_POLL_MAX);
-            }
-            if !retries.pause().await {
-                return Err(error);
-            }
-            if !is_overloaded {
-                self.nodes.survey_since(began, expires).await;
-            }
-            if Instant::now() >= expires {
-                // Return this error rather than the timeout of another attempt.
-                return Err(error);
-            }
-            previous_error = Some(error);
-        }
-    }
-
     /// Why there is no node to send a request to.
     pub(crate) fn no_node(&self) -> ClientError {
         self.nodes.pin().conflict().unwrap_or_else(|| self.no_rw())
@@ -463,17 +423,6 @@ impl Client {
 
     pub(crate) fn no_rw(&self) -> ClientError {
         ClientError::NoRw { nodes: self.nodes.addresses() }
-    }
-}
-
-/// Whether the failed write certainly did not commit, and a retry may succeed soon.
-fn is_write_retryable(error: &ClientError) -> bool {
-    match error {
-        // These last until an operator acts, so the caller should know at once.
-        ClientError::Refused(Error::DiskFull | Error::TooFewReplicas { .. }) => false,
-        error if error.is_memory_quota() || error.is_old_protocol() => false,
-        ClientError::Refused(Error::NotWritable { .. }) | ClientError::NotHeadwater { .. } => true,
-        error => error.is_transient() && error.kind() == ErrorKind::Determinate,
     }
 }
 

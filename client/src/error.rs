@@ -129,14 +129,21 @@ impl ClientError {
         }
     }
 
-    /// What refines the [code](ClientError::code): `shard-deleted`, `memory-quota` or `upgrade-needed`.
+    /// What refines the [code](ClientError::code): `shard-deleted`, `memory-quota`, `upgrade-needed` or
+    /// `request-id-reused`.
     pub fn reason(&self) -> Option<&'static str> {
         match self {
             _ if self.is_shard_deleted() => Some("shard-deleted"),
             _ if self.is_memory_quota() => Some("memory-quota"),
             _ if self.is_upgrade_needed() => Some("upgrade-needed"),
+            _ if self.is_request_id_reused() => Some("request-id-reused"),
             _ => None,
         }
+    }
+
+    /// Whether the [request id](crate::Client::with_request_id) belongs to another write. This one was not executed.
+    pub fn is_request_id_reused(&self) -> bool {
+        matches!(self, ClientError::Refused(error) if error.is_id_reused())
     }
 
     /// Whether the RW rejected a write because of its memory quota. That persists until data is removed.

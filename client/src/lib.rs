@@ -9,9 +9,9 @@
 //!
 //! | Task | Methods of [`Client`] |
 //! | --- | --- |
-//! | Write | [`compare_and_set`](Client::compare_and_set), [`append`](Client::append) |
+//! | Write | [`compare_and_set`](Client::compare_and_set), [`append`](Client::append), [`put`](Client::put) |
 //! | Start a shard at a given seqno | [`begin`](Client::begin) |
-//! | Write at most once | [`append_once`](Client::append_once) |
+//! | Repeat a write safely | [`with_request_id`](Client::with_request_id), [`append_once`](Client::append_once) |
 //! | Write several shards atomically | [`commit`](Client::commit) |
 //! | Remove | [`truncate`](Client::truncate), [`delete`](Client::delete) |
 //! | Expire old entries | [`set_retention`](Client::set_retention), [`remove_retention`](Client::remove_retention), [`retention`](Client::retention) |
@@ -29,8 +29,8 @@
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
 //! | Resume age limits after a clock jump | [`confirm_clock`](Client::confirm_clock) |
 //!
-//! A write that may have committed is never retried. [`ClientError::kind`] identifies these errors.
-//! [`Client::append_once`] is the exception: it is safe to repeat.
+//! A [`Client`] retries a write until its deadline, and the write takes effect at most once. [`ClientError::kind`] tells
+//! whether a failed write may have committed.
 //!
 //! An entry's data shares the connection's receive buffer. Copy small entries that you keep for long,
 //! so that the buffer can be freed.
@@ -50,7 +50,6 @@ mod nodes;
 mod operation;
 mod options;
 mod prefix_watch;
-mod producer;
 mod promotion;
 mod session;
 mod snapshot;
@@ -69,6 +68,7 @@ mod guide {}
 
 pub use bytes::Bytes;
 pub use client::Client;
+pub use client::producer::{Appended, RECEIPTS_KEPT};
 pub use client::retention::Retention;
 pub use confirm_clock::ClockConfirmation;
 pub use connection::Connection;
@@ -89,7 +89,6 @@ pub use operation::shard_info::{Heads, List};
 pub use operation::{Cas, Head, Scan, Shards, Truncated};
 pub use options::{Options, ReadFrom};
 pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
-pub use producer::{Appended, RECEIPTS_KEPT};
 pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
 pub use snapshot::{Snapshot, SnapshotReader};
 pub use upgrade_format::FormatUpgrade;

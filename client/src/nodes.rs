@@ -10,11 +10,12 @@ mod search;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use headwater_protocol::Epoch;
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::status::{NodeReport, Role};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -22,10 +23,12 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
+use uuid::Uuid;
 
 use crate::ClientError;
 use crate::options::ReadFrom;
 use crate::timing::{STATUS_TIMEOUT, expiry};
+pub(crate) use link::Link;
 use node::Node;
 use pin::{ClusterPin, Responder, mentioned_by};
 use search::{Search, Sighting};
@@ -84,6 +87,11 @@ pub(crate) struct Nodes {
     survey_lock: Arc<tokio::sync::Mutex<()>>,
     search: Search,
     rotation: AtomicUsize,
+    /// A generated request id is this random number plus a count.
+    first_id: u128,
+    ids: AtomicU64,
+    /// See [`Client::resent_writes`](crate::Client::resent_writes).
+    pub(crate) resent: AtomicU64,
 }
 
 type Reports = Vec<(Arc<Node>, Result<NodeReport, ClientError>)>;
@@ -115,7 +123,15 @@ impl Nodes {
             survey_lock: Default::default(),
             search: Search::default(),
             rotation: AtomicUsize::new(0),
+            first_id: Uuid::new_v4().as_u128(),
+            ids: AtomicU64::new(0),
+            resent: AtomicU64::new(0),
         }
+    }
+
+    /// A request id that no other call has.
+    pub(crate) fn generate_id(&self) -> RequestId {
+        RequestId::Generated(self.first_id.wrapping_add(self.ids.fetch_add(1, Ordering::Relaxed).into()))
     }
 
     /// The cluster that this client uses.

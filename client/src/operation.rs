@@ -1,6 +1,7 @@
 //! The request and the result type of each operation.
 
 pub(crate) mod commit;
+pub(crate) mod identified;
 pub(crate) mod message;
 pub(crate) mod meta;
 pub(crate) mod shard_info;

@@ -54,7 +54,7 @@ impl Service for Ro {
             Operation::Read(read, consistency) => {
                 return read.execute(log, origin, |lookup| self.read(lookup, consistency, origin));
             }
-            Operation::Write(..) => return self.not_writable().into(),
+            Operation::Write(..) | Operation::LogEnd => return self.not_writable().into(),
             Operation::Status => return Handled::Now(self.status()),
             Operation::Command(json) => return self.command(&json, deadline),
             Operation::Watch { shard, from, with_meta } => {

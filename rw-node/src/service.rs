@@ -2,6 +2,7 @@
 
 mod commands;
 pub(crate) mod commit_mode;
+mod identified;
 mod writes;
 
 use std::sync::atomic::Ordering;
@@ -13,8 +14,9 @@ use headwater_archive::Archiver;
 use headwater_failover::quorum::Quorum;
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop,
-    Timer, WriteTarget, stream_changes, stream_entries, stream_feed,
+    Timer, Write, WriteTarget, stream_changes, stream_entries, stream_feed,
 };
+use headwater_protocol::commit::Outcome;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::SILENT_LEASES;
 use headwater_protocol::replication::layers::Lineage;
@@ -66,7 +68,12 @@ impl Service for Rw {
             Operation::Read(read, consistency) => {
                 read.execute(log, origin, |lookup| self.guarded_read(lookup, consistency, deadline))
             }
-            Operation::Write(write, mode) => self.write(write, mode, deadline),
+            Operation::Write(Write::Identified(write), mode) => self.write_identified(*write, mode, origin),
+            Operation::Write(write, mode) => self.write(write, None, mode, deadline),
+            Operation::LogEnd => Handled::Now(Reply::Commit(Outcome::Committed {
+                lsn: self.wal.appended(),
+                effects: Vec::new(),
+            })),
             Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.committer.is_confirmed() => {
                 self.unconfirmed()
             }

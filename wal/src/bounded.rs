@@ -70,6 +70,7 @@ impl Budget<'_> {
                 drop_data(shard, *seqno, data)
             }
             AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
+            AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1),
             AnyRecord::Commit(steps) => {
                 steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
             }
@@ -81,11 +82,11 @@ impl AnyRecord {
     /// The memory of the entries that it adds, if they keep their metadata.
     #[inline]
     pub fn entries_memory(&self) -> u64 {
-        match self {
+        match self.plain() {
             AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
                 entries_memory(1, data.len() as u64) + metas_memory(1)
             }
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => 0,
+            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => 0,
             AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64) + metas_memory(1)).sum()
@@ -124,7 +125,7 @@ impl DataDir {
     ) -> Result<Option<RecoveredState>, OpenError> {
         if lean_above > 0 {
             let budget = Budget { bytes_max: lean_above.min(bytes_max), observe, cuts: HashMap::new() };
-            match self.recover_state(cluster, limits, &budget) {
+            match self.recover_state(cluster, limits, bytes_max, &budget) {
                 Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
                     tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
                     observe(0);
@@ -132,18 +133,26 @@ impl DataDir {
                 recovered => return recovered,
             }
         }
-        self.recover_state(cluster, limits, &Budget { bytes_max, observe, cuts: self.cuts(cluster)? })
+        self.recover_state(
+            cluster,
+            limits,
+            bytes_max,
+            &Budget { bytes_max, observe, cuts: self.cuts(cluster)? },
+        )
     }
 
     fn recover_state(
         &self,
         cluster: &str,
         limits: Option<Limits>,
+        memory_bytes: u64,
         budget: &Budget<'_>,
     ) -> Result<Option<RecoveredState>, OpenError> {
-        let new_log = || match limits {
-            Some(limits) => Ok(ShardLog::with_store(LayerStore::open(self.path(), limits)?)),
-            None => Ok(ShardLog::new()),
+        let new_log = || {
+            let store = limits.map(|limits| LayerStore::open(self.path(), limits)).transpose()?;
+            let log = store.map_or_else(ShardLog::new, |store| ShardLog::with_store(store));
+            log.receipts().fit(memory_bytes);
+            Ok(log)
         };
         let (mut log, checkpoint) = self.load_checkpoint_within(budget, &new_log)?;
         let store = LayerStore::of(&log).unwrap_or_default();
@@ -203,7 +212,7 @@ impl DataDir {
                 AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
                     cuts.extend([(shard, cut.get())])
                 }
-                AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
+                AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => {}
                 AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));

@@ -82,6 +82,7 @@ mod blocks;
 mod checkpointer;
 mod layout;
 mod load;
+mod receipts;
 mod write;
 
 pub use checkpointer::{Checkpointer, Sources};

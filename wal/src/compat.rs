@@ -42,6 +42,7 @@ fn format_1_record(record: AnyRecord) -> Option<Record> {
         AnyRecord::V1(record) => Some(record),
         AnyRecord::Format | AnyRecord::Format4 => Some(Record::Close),
         AnyRecord::Commit(_) => None,
+        AnyRecord::WithReceipt(parts) => format_1_record(parts.1),
     }
 }
 

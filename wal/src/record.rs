@@ -23,7 +23,7 @@
 //! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes, u64 lease in ms, 16 bytes node id |
 //! | 4 | close: the log was closed gracefully, and all before it was flushed | empty |
 //! | 5 | reserved for checkpoint marks | |
-//! | 6 | atomic commit (format 2) | see `record/commit.rs` |
+//! | 6 | atomic commit (format 2) | see `record/commit.rs` and `record/receipt.rs` |
 //! | 7 | format: later entries keep their LSN and time (format 3) | u64 3 |
 //!
 //! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
@@ -36,6 +36,7 @@
 
 mod commit;
 mod any;
+mod receipt;
 
 use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -48,7 +49,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
-pub(crate) use any::{AnyKind, COMMIT_KIND};
+pub(crate) use any::{AnyKind, COMMIT_KIND, without_receipt};
 pub use any::{AnyRecord, AnyRecordInfo};
 
 /// All positions and lengths in the log are multiples of this.
@@ -149,6 +150,15 @@ thread_local! {
 /// The largest body that is kept for reuse.
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
+/// A buffer for a body of this size. Only its padding is zeroed: the caller must overwrite the rest.
+#[inline]
+fn spare_body(body_bytes: usize) -> Vec<u64> {
+    let mut body = SPARE_BODY.try_with(Cell::take).unwrap_or_default();
+    body.resize(body_words(body_bytes), 0);
+    body[body_words(body_bytes) - 1] = 0;
+    body
+}
+
 impl Drop for Prepared {
     fn drop(&mut self) {
         if self.body.capacity() * WORD_BYTES <= SPARE_BYTES_MAX {
@@ -221,10 +231,7 @@ impl Prepared {
     fn named(kind: Kind, seqno: Seqno, shard: &ShardName, data: &[u8]) -> Prepared {
         let name = shard.as_str().as_bytes();
         let body_bytes = WORD_BYTES + name.len() + data.len();
-        let mut body = SPARE_BODY.try_with(Cell::take).unwrap_or_default();
-        body.resize(body_words(body_bytes), 0);
-        // The reused buffer holds old data. Zero its last word for the padding; the rest is overwritten below.
-        body[body_words(body_bytes) - 1] = 0;
+        let mut body = spare_body(body_bytes);
         body[0] = seqno.get();
         let (name_part, data_part) =
             bytemuck::cast_slice_mut(&mut body[1..])[..name.len() + data.len()].split_at_mut(name.len());
@@ -377,7 +384,7 @@ impl Header {
         let bytes = &bytemuck::cast_slice(body)[..self.body_bytes];
         match self.kind {
             AnyKind::V1(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
-            AnyKind::Commit => commit::decode(bytes).map(AnyRecord::Commit).ok_or(Flaw::Content),
+            AnyKind::Commit => receipt::decode(bytes, self.info().start).ok_or(Flaw::Content),
             AnyKind::Format if body == [u64::from(formats::ENTRY_META)] => Ok(AnyRecord::Format),
             AnyKind::Format if body == [u64::from(formats::EPOCH_IDS)] => Ok(AnyRecord::Format4),
             AnyKind::Format => Err(Flaw::Content),

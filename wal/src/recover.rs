@@ -28,7 +28,7 @@ use crate::error::{Corruption, FileError, Flaw, OpenError};
 use crate::marker;
 use crate::record::{
     AnyRecord, AnyRecordInfo, BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind,
-    Record, WORD_BYTES,
+    Record, WORD_BYTES, without_receipt,
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
@@ -104,6 +104,7 @@ pub(crate) fn walk_all(
         oldest.map(|(_, path)| checkpoint::inspect(&path)).transpose()?.map(|(metadata, _)| metadata);
     let log = LogFiles::read(dir, origin.as_ref())?.ok_or_else(|| OpenError::NoLog(dir.to_owned()))?;
     log.walk(&mut |info, record| {
+        let (info, record) = without_receipt((info, record));
         visit(&log.layout.path(info.start), log.layout.offset(info.start), info, record)
     })
 }

@@ -162,13 +162,17 @@ impl DataDir {
     /// Calls `replay` with each record up to [`Recovered::applied`] and its LSN, in order; an error from it
     /// aborts recovery. Truncates a torn tail, and flushes the recovered log before it is trusted (W7). After
     /// [`OpenError::Damaged`], some records may already have been replayed.
+    ///
+    /// It replays the records without their receipts.
     pub fn recover_log(
         &self,
         cluster: &str,
         origin: Option<&Metadata>,
         replay: &mut dyn FnMut(AnyRecord, Lsn) -> Result<(), String>,
     ) -> Result<Option<Recovered<AnyRecord>>, OpenError> {
-        self.recover_as(cluster, origin, Ok, |batch| replay_each(batch, |record, lsn, _| replay(record, lsn)))
+        self.recover_as(cluster, origin, Ok, |batch| {
+            replay_each(batch, |record, lsn, _| replay(record.into_plain(), lsn))
+        })
     }
 
     /// Like [`DataDir::recover_log`], but passes the committed records to `replay` in batches, which it must empty.

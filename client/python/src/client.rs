@@ -169,6 +169,15 @@ impl BaseClient {
         self.derive(py, |client| client.with_commit(mode), |replica| Ok(replica.with_commit(mode)))
     }
 
+    /// A client in the same session for one write. Repeating that write with the same id returns its first result.
+    fn with_request_id<'py>(&self, py: Python<'py>, request_id: &str) -> Object<'py> {
+        self.derive(
+            py,
+            |client| client.with_request_id(request_id),
+            |replica| Ok(replica.with_request_id(request_id)),
+        )
+    }
+
     /// A client in the same session with another timeout. An embedded replica's cannot be changed.
     fn with_timeout<'py>(&self, py: Python<'py>, timeout: f64) -> Object<'py> {
         let (timeout, fixed) =

@@ -120,6 +120,14 @@ def test_a_producer_appends_once(api, prefix):
     assert [(result.seqno, result.repeated) for result in results] == [(0, False), (0, True), (1, False)]
 
 
+def test_a_request_id_makes_a_write_safe_to_repeat(client, prefix):
+    once = client.with_request_id(prefix)
+    assert once.append(prefix, b"a") == once.append(prefix, b"a")
+    with pytest.raises(hw.InvalidArgumentError, match="used for another write"):
+        once.append(prefix, b"b")
+    assert client.head(prefix).seqno == 0
+
+
 def test_retention_policies(api, prefix):
     limits = {"max_entries": 1, "max_bytes": 1000, "max_age": timedelta(hours=1)}
     assert [api.set_retention(prefix, **limits) for _ in range(2)] == [True, False]

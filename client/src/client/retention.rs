@@ -32,15 +32,15 @@ impl Client {
     ///
     /// It needs the role `admin`, access to the prefix and log format 3. It is safe to repeat.
     pub async fn set_retention(&self, policy: &RetentionPolicy) -> Result<bool, ClientError> {
-        let request = || Request::SetRetention { policy: Box::new(policy.clone()), mode: self.commit };
-        self.write(|| change(request()), self.expiry()).await
+        let request = Request::SetRetention { policy: Box::new(policy.clone()), mode: self.commit };
+        self.write_once(change(request), self.expiry()).await
     }
 
     /// Like [`Client::set_retention`], to remove the policy for exactly this prefix. One with a shorter prefix then
     /// applies.
     pub async fn remove_retention(&self, prefix: &str) -> Result<bool, ClientError> {
-        self.write(
-            || change(Request::RemoveRetention { prefix: prefix.into(), mode: self.commit }),
+        self.write_once(
+            change(Request::RemoveRetention { prefix: prefix.into(), mode: self.commit }),
             self.expiry(),
         )
         .await
@@ -59,9 +59,9 @@ impl Client {
     }
 }
 
-fn change(request: Request) -> Operation<bool, RetentionRequest> {
+fn change(request: Request) -> Operation<bool, Request> {
     Operation {
-        request: RetentionRequest(request),
+        request,
         parse: |response| match response {
             Response::Commit(Outcome::Committed { effects, .. }) => Some(!effects.is_empty()),
             _ => None,

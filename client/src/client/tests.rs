@@ -1,9 +1,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use headwater_protocol::Epoch;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::Role;
+use headwater_protocol::{Epoch, Error, ErrorKind};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 

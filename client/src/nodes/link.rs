@@ -3,11 +3,12 @@
 //! Invariant: a set-up runs in a task of its own, and ends only if it fails or stalls. A request that stops waiting
 //! leaves it running for the next one, so a set-up may take longer than any single attempt.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::{Epoch, Lsn, formats, v2};
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -15,13 +16,18 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::socket::{Progress, Step, Watchdog};
-use crate::{ClientError, Connection};
+use crate::timing::Successor;
+use crate::{ClientError, Connection, operation};
 
 /// The timeout of one step of a set-up. It is short enough to leave an operation time to try other nodes.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A write requests the log's end first if its last known value is older. Only writes after that value count toward the
+/// expiry of its request id (I3).
+const LOG_END_AGE_MAX: Duration = Duration::from_secs(1);
+
 /// A connection, and the cluster id that the node reported on it. A node keeps its id for the life of a connection.
-pub(super) struct Link {
+pub(crate) struct Link {
     pub(super) connection: Connection,
     cluster: OnceLock<Uuid>,
     /// Set before `cluster`. It cannot change, because a node closes its connections when its role ends.
@@ -30,9 +36,62 @@ pub(super) struct Link {
     identifying: tokio::sync::Mutex<()>,
     /// The estimated round trip: the set-up's slowest step or the fastest status request since, whichever is shorter.
     round_trip: Mutex<Duration>,
+    /// The log format that the node has reported, or 0.
+    log_format: AtomicU32,
+    /// An LSN that the node's log has reached, and until when it counts as recent.
+    log_end: Mutex<(Lsn, Instant)>,
 }
 
 impl Link {
+    pub(crate) fn address(&self) -> &str {
+        self.connection.address()
+    }
+
+    pub(super) fn log_format(&self) -> u32 {
+        self.log_format.load(Relaxed)
+    }
+
+    /// The newest protocol version whose requests the node executes. A node without a log format runs an application's own
+    /// service, which gets no request of version 4.
+    pub(crate) fn version(&self) -> u16 {
+        let version = self.connection.protocol_version();
+        if self.log_format() == 0 { version.min(v2::META_VERSION) } else { version }
+    }
+
+    /// Whether the node is known to accept request ids.
+    pub(crate) fn logs_receipts(&self) -> bool {
+        self.version() >= v2::IDS_VERSION && self.log_format() >= formats::RECEIPTS
+    }
+
+    /// A recent LSN that precedes the record of any write that is sent from now on.
+    pub(crate) async fn log_end(
+        &self,
+        successor: Successor<'_>,
+        expires: Instant,
+    ) -> Result<Lsn, ClientError> {
+        let ((lsn, until), now) = (*self.log_end.lock(), Instant::now());
+        if now < until {
+            return Ok(lsn);
+        }
+        let left = expires.saturating_duration_since(now);
+        let (lsn, _) =
+            Box::pin(self.connection.perform_until(operation::commit::log_end(), left, successor)).await?;
+        *self.log_end.lock() = (lsn, now + LOG_END_AGE_MAX);
+        Ok(lsn)
+    }
+
+    /// Notes the LSN in the response to a request that `began` then.
+    pub(super) fn observe(&self, lsn: Lsn, began: Instant) {
+        let mut end = self.log_end.lock();
+        if lsn > end.0 {
+            *end = (lsn, end.1.max(began + LOG_END_AGE_MAX));
+        }
+    }
+
+    pub(super) fn expire_log_end(&self) {
+        self.log_end.lock().1 = Instant::now();
+    }
+
     /// The node's cluster id, if it has reported one.
     pub(super) fn cluster(&self) -> Option<Uuid> {
         self.cluster.get().copied()
@@ -53,6 +112,8 @@ impl Link {
         let timeout = silence.max(2 * round_trip).min(expires.saturating_duration_since(began));
         let report = self.connection.report(timeout).await?;
         *self.round_trip.lock() = round_trip.min(began.elapsed());
+        self.log_format.fetch_max(report.log_format.unwrap_or(0), Relaxed);
+        self.observe(report.positions.appended.unwrap_or_default(), began);
         if report.role == Role::Rw {
             self.rw_epoch.get_or_init(|| report.epoch);
         }
@@ -138,6 +199,11 @@ impl Connector {
         }
     }
 
+    /// The link that was opened last, which may be closed.
+    pub(super) fn latest(&self) -> Option<Arc<Link>> {
+        self.latest.lock().as_ref()?.outcome.borrow().clone()?.ok()
+    }
+
     fn spawn_set_up(&self) -> SetUp {
         let (address, identity) = (self.address.clone(), self.identity.clone());
         let (progress, (done, outcome)) = (Progress::default(), watch::channel(None));
@@ -155,6 +221,8 @@ impl Connector {
                     rw_epoch: OnceLock::new(),
                     identifying: Default::default(),
                     round_trip: Mutex::new(round_trip),
+                    log_format: AtomicU32::new(0),
+                    log_end: Mutex::new((Lsn::ZERO, Instant::now())),
                 })
             })));
         });

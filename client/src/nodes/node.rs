@@ -60,7 +60,7 @@ impl Node {
     pub(crate) async fn perform<T, R: Message>(
         &self,
         nodes: &Arc<Nodes>,
-        operation: Operation<T, R>,
+        mut operation: Operation<T, R>,
         epoch: Option<Epoch>,
         expires: Instant,
     ) -> Result<(T, Option<Lsn>), ClientError> {
@@ -72,7 +72,16 @@ impl Node {
             }
             let search = link.rw_epoch().map(|epoch| move || nodes.superseded(epoch));
             let successor = search.as_ref().map_or(Successor::NONE, Successor::found_by);
-            link.connection.perform_until(operation, left(expires), successor).await
+            operation.request.prepare(&link, successor, expires).await?;
+            let result = link.connection.perform_until(operation, left(expires), successor).await;
+            match &result {
+                _ if !R::TRACKS_LOG_END => {}
+                Ok((_, Some(lsn))) => link.observe(*lsn, began),
+                // The RW may have refused the write because that LSN was too old (I3).
+                Err(ClientError::Refused(Error::Overloaded(_))) => link.expire_log_end(),
+                _ => {}
+            }
+            result
         };
         let result = result.await;
         match &result {
@@ -136,6 +145,11 @@ impl Node {
             !link.connection.is_closed() && self.pin.reject_foreign(&self.address, link.cluster()).is_ok()
         };
         self.connector.link(is_usable, silence, expires).await
+    }
+
+    /// The protocol version that the node is known to support, if it has reported a log format.
+    pub(crate) fn version(&self) -> Option<u16> {
+        self.connector.latest().filter(|link| link.log_format() > 0).map(|link| link.version())
     }
 
     pub(crate) fn has_failed(&self) -> bool {

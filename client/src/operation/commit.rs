@@ -1,11 +1,14 @@
-//! The operations that are atomic commits.
+//! The operations whose result is that of an atomic commit.
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Effect, Outcome};
+use headwater_protocol::response::Response as V1;
+use headwater_protocol::shard_write::ShardWrite;
 use headwater_protocol::v2::{Request, Response};
 use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
 
 use super::Truncated;
+use super::message::Message;
 use super::shard_info::Heads;
 use crate::ClientError;
 
@@ -19,6 +22,25 @@ pub(crate) fn commit(commit: &Commit, mode: Option<CommitMode>) -> Operation<Out
             _ => None,
         },
     }
+}
+
+pub(crate) fn write_shard(write: &ShardWrite, mode: Option<CommitMode>) -> Operation<Outcome> {
+    Operation {
+        request: Request::WriteShard { write: write.clone(), mode },
+        parse: |response| {
+            let (effect, lsn) = match response {
+                Response::V1(V1::Committed { seqno, lsn }) => (Effect::Appended(seqno), lsn),
+                Response::V1(V1::Truncated { removed, lsn }) => (Effect::Removed(removed), lsn),
+                Response::Commit(conflict @ Outcome::Conflict { .. }) => return Some(conflict),
+                _ => return None,
+            };
+            Some(Outcome::Committed { lsn, effects: vec![effect] })
+        },
+    }
+}
+
+pub(crate) fn log_end() -> Operation<Lsn> {
+    Operation { request: Request::LogEnd, parse: |response| Request::reflected(&response) }
 }
 
 pub(crate) fn delete(shard: &ShardName, mode: Option<CommitMode>) -> Operation<Truncated> {
@@ -37,13 +59,8 @@ pub(crate) fn recreate(
     data: Bytes,
     mode: Option<CommitMode>,
 ) -> Operation<(Seqno, Lsn)> {
-    add_entry(Commit::new().recreate(shard, seqno, data), mode)
-}
-
-/// A commit without conditions that adds one entry.
-pub(crate) fn add_entry(commit: Commit, mode: Option<CommitMode>) -> Operation<(Seqno, Lsn)> {
     Operation {
-        request: Request::Commit { commit, mode },
+        request: Request::Commit { commit: Commit::new().recreate(shard, seqno, data), mode },
         parse: |response| match only_effect(response)? {
             (Effect::Appended(seqno), lsn) => Some((seqno, lsn)),
             _ => None,

@@ -1,12 +1,15 @@
 //! Validates and encodes the requests of each protocol version.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, HEADS_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
 use headwater_protocol::{CommitMode, Error, Lsn, v2};
+use tokio::time::Instant;
 
 use crate::ClientError;
+use crate::nodes::Link;
+use crate::timing::Successor;
 
 /// A request of one protocol version. Dispatch is static, so version 1 requests pay nothing for later versions.
 pub(crate) trait Message {
@@ -14,6 +17,24 @@ pub(crate) trait Message {
 
     /// The protocol version that a connection needs for it.
     const VERSION: u16;
+
+    /// Whether its response updates [`Link::log_end`].
+    const TRACKS_LOG_END: bool = false;
+
+    /// Adapts it to the node that is about to receive it.
+    fn prepare(
+        &mut self,
+        _link: &Link,
+        _successor: Successor<'_>,
+        _expires: Instant,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Whether the caller uses other requests for an RW that is too old for it.
+    fn has_fallback(&self) -> bool {
+        false
+    }
 
     /// Whether it changes state, so that its outcome is unknown if the response is lost.
     fn is_write(&self) -> bool;
@@ -58,16 +79,11 @@ impl Message for Request {
 
     fn check(&self) -> Result<(), ClientError> {
         match self {
-            Request::CompareAndSet { data, .. } | Request::Begin { data, .. }
-                if data.len() > ENTRY_BYTES_MAX =>
-            {
-                let why = format!("the entry has {} bytes, but the limit is {ENTRY_BYTES_MAX}", data.len());
-                Err(ClientError::InvalidArgument(why))
+            Request::CompareAndSet { data, commit, .. } | Request::Begin { data, commit, .. } => {
+                check_entry(data).and(commit.map_or(Ok(()), check_mode))
             }
+            Request::Truncate { commit: Some(mode), .. } => check_mode(*mode),
             Request::Shards { prefix, after, .. } => check_range(prefix, after),
-            Request::CompareAndSet { commit: Some(mode), .. }
-            | Request::Begin { commit: Some(mode), .. }
-            | Request::Truncate { commit: Some(mode), .. } => check_mode(*mode),
             _ => Ok(()),
         }
     }
@@ -106,7 +122,9 @@ impl Message for v2::Request {
         match self {
             v2::Request::V1(request) => request.is_write(),
             v2::Request::Commit { commit, .. } => !commit.operations.is_empty(),
-            v2::Request::SetRetention { .. } | v2::Request::RemoveRetention { .. } => true,
+            v2::Request::WriteShard { .. }
+            | v2::Request::SetRetention { .. }
+            | v2::Request::RemoveRetention { .. } => true,
             _ => false,
         }
     }
@@ -115,6 +133,7 @@ impl Message for v2::Request {
         match self {
             v2::Request::V1(request) => request.bytes(),
             v2::Request::Commit { commit, .. } => commit.bytes(),
+            v2::Request::WriteShard { write, .. } => write.bytes(),
             v2::Request::Heads { shards, .. } => shards.iter().map(|shard| 2 + shard.as_str().len()).sum(),
             _ => 0,
         }
@@ -130,6 +149,9 @@ impl Message for v2::Request {
                     error => error.into(),
                 })?;
                 mode.map_or(Ok(()), check_mode)
+            }
+            v2::Request::WriteShard { write, mode } => {
+                write.data().map_or(Ok(()), check_entry).and(mode.map_or(Ok(()), check_mode))
             }
             v2::Request::Heads { shards, .. } if shards.len() > HEADS_MAX => {
                 Err(ClientError::InvalidArgument(format!(
@@ -167,6 +189,14 @@ impl Message for v2::Request {
             _ => None,
         }
     }
+}
+
+fn check_entry(data: &Bytes) -> Result<(), ClientError> {
+    if data.len() > ENTRY_BYTES_MAX {
+        let why = format!("the entry has {} bytes, but the limit is {ENTRY_BYTES_MAX}", data.len());
+        return Err(ClientError::InvalidArgument(why));
+    }
+    Ok(())
 }
 
 fn check_range(prefix: &str, after: &str) -> Result<(), ClientError> {

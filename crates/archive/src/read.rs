@@ -103,7 +103,9 @@ impl Archive {
             reader.push(&downloads.next().await.expect("every extent has a download")?);
             let corrupt =
                 |lsn, what| ArchiveError::Damaged { object: self.name(&extent.object.path), lsn, what };
-            while let Some((info, record)) = reader.next_record().map_err(|what| corrupt(last.lsn, what))? {
+            while let Some((info, record)) =
+                reader.next_with_receipt().map_err(|what| corrupt(last.lsn, what))?
+            {
                 if visit(&info, record)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }

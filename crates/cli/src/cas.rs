@@ -4,7 +4,7 @@ use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use serde_json::json;
 
-use crate::cluster::{self, ClusterArgs, CommitArgs, shard_name};
+use crate::cluster::{self, ClusterArgs, WriteArgs, shard_name};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::input::DataArgs;
@@ -22,7 +22,7 @@ pub(crate) struct CasArgs {
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// A head, or none. A type of its own because clap takes an `Option` for a flag that may be left out.
@@ -42,7 +42,7 @@ fn expected(text: &str) -> Result<Expected, String> {
 /// Writes an entry if the shard's head is the expected one.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: CasArgs) -> Result<Exit, Failure> {
     let data = args.data.read()?;
-    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Replicas).await?;
     let shard = &args.shard;
     let name = Name(shard.as_str());
     let cas = client.compare_and_set(shard, args.expected.0, data).await;

@@ -62,6 +62,24 @@ pub(crate) struct CommitArgs {
     pub(crate) commit: Option<CommitMode>,
 }
 
+/// The options of a command that sends one write.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct WriteArgs {
+    #[command(flatten)]
+    commit: CommitArgs,
+    /// Unique id for this write; repeating the command with it returns the first result
+    #[arg(long, value_name = "ID")]
+    pub(crate) request_id: Option<String>,
+}
+
+impl WriteArgs {
+    /// Connects a client whose write has these options.
+    pub(crate) async fn client(&self, cluster: &ClusterArgs, read_from: ReadFrom) -> Result<Client, Failure> {
+        let client = cluster.client(read_from).await?.with_commit(self.commit.commit);
+        Ok(self.request_id.iter().fold(client, |client, id| client.with_request_id(id)))
+    }
+}
+
 /// The nodes that serve reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]

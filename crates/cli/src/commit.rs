@@ -11,7 +11,7 @@ use headwater_protocol::Seqno;
 use headwater_protocol::text::Name;
 use serde_json::json;
 
-use crate::cluster::{ClusterArgs, CommitArgs};
+use crate::cluster::{ClusterArgs, WriteArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -23,7 +23,7 @@ pub(crate) struct CommitCommandArgs {
     /// JSON document with the conditions and operations, or `-` for standard input
     file: PathBuf,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Sends one atomic commit.
@@ -33,7 +33,7 @@ pub(crate) async fn run(
     args: CommitCommandArgs,
 ) -> Result<Exit, Failure> {
     let commit = document::read(&args.file)?;
-    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Replicas).await?;
     let outcome = client.commit(&commit).await.map_err(|error| {
         let advice = "All operations take effect, or none. The commit is safe to repeat if it has a `head` condition \
                       on a shard that it appends to";

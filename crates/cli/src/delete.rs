@@ -7,7 +7,7 @@ use headwater_protocol::{Seqno, ShardName};
 use serde_json::json;
 
 use crate::cas::committed;
-use crate::cluster::{ClusterArgs, CommitArgs, seqno, shard_name};
+use crate::cluster::{ClusterArgs, WriteArgs, seqno, shard_name};
 use crate::commit::{describe_head, unexpected};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -25,7 +25,7 @@ pub(crate) struct DeleteArgs {
     #[arg(long, value_name = "SEQNO", value_parser = seqno)]
     expected: Option<Seqno>,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Arguments of `recreate`.
@@ -37,12 +37,12 @@ pub(crate) struct RecreateArgs {
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Deletes a shard.
 pub(crate) async fn delete(out: Output, cluster: &ClusterArgs, args: DeleteArgs) -> Result<Exit, Failure> {
-    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Replicas).await?;
     let shard = &args.shard;
     let commit = args.expected.map_or_else(Commit::new, |head| Commit::new().if_head(shard, Some(head)));
     let outcome = client.commit(&commit.delete(shard)).await.map_err(|error| {
@@ -78,7 +78,7 @@ pub(crate) async fn recreate(
     args: RecreateArgs,
 ) -> Result<Exit, Failure> {
     let data = args.data.read()?;
-    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Replicas).await?;
     let shard = &args.shard;
     let (seqno, lsn) = client.recreate(shard, data).await.map_err(|error| {
         Failure::shard(shard)(error).if_unknown("Repeat this command; it fails if the shard exists", None)

@@ -101,6 +101,9 @@ enum Command {
     /// Append an entry, creating the shard if necessary
     #[command(after_long_help = help!("entry-size", "append"))]
     Append(append::AppendArgs),
+    /// Append an entry, and recreate the shard if it is deleted
+    #[command(after_long_help = help!("entry-size", "recreate"))]
+    Put(append::PutArgs),
     /// Remove a shard's oldest entries
     #[command(after_long_help = help!("truncate"))]
     Truncate(truncate::TruncateArgs),
@@ -230,6 +233,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Append(args) => append::run(out, cluster, args).await,
         Command::Truncate(args) => truncate::run(out, cluster, args).await,
         Command::Retention(command) => retention::run(out, cluster, command).await,
+        Command::Put(args) => append::put(out, cluster, args).await,
         Command::Commit(args) => commit::run(out, cluster, args).await,
         Command::Delete(args) => delete::delete(out, cluster, args).await,
         Command::Recreate(args) => delete::recreate(out, cluster, args).await,

@@ -10,7 +10,7 @@ use headwater_protocol::retention::EXEMPT;
 use headwater_protocol::text::Name;
 use serde_json::json;
 
-use crate::cluster::{ClusterArgs, CommitArgs, ReadArgs};
+use crate::cluster::{ClusterArgs, ReadArgs, WriteArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -51,7 +51,7 @@ pub(crate) struct SetArgs {
     #[arg(long, group = "limits", conflicts_with_all = ["max_entries", "max_bytes", "max_age"])]
     keep_all: bool,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Arguments of `retention remove`.
@@ -60,7 +60,7 @@ pub(crate) struct RemoveArgs {
     /// The policy's exact prefix
     prefix: String,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Elsewhere `6m` is six minutes. Here, a user who meant months would lose entries a second later.
@@ -94,7 +94,7 @@ async fn set(out: Output, cluster: &ClusterArgs, args: SetArgs) -> Result<Exit, 
     }
     policy.check().map_err(Failure::Usage)?;
     warn_if_pattern(out, &policy.prefix);
-    let client = cluster.client(ReadFrom::Rw).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Rw).await?;
     let before =
         client.retention(Consistency::Eventual).await.map_err(Failure::of("cannot read the policies"))?;
     let changed = client
@@ -129,7 +129,7 @@ async fn list(out: Output, cluster: &ClusterArgs, args: ReadArgs) -> Result<Exit
 async fn remove(out: Output, cluster: &ClusterArgs, args: RemoveArgs) -> Result<Exit, Failure> {
     let (prefix, name) = (&args.prefix, describe::prefix(&args.prefix));
     RetentionPolicy::new(prefix).check().map_err(Failure::Usage)?;
-    let client = cluster.client(ReadFrom::Rw).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Rw).await?;
     let removed = client.remove_retention(prefix).await.map_err(|error| {
         let advice = "Repeat this command; it exits with 5 if the policy is already removed";
         Failure::of("removing the policy")(error).if_unknown(advice, None)

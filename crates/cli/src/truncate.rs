@@ -4,7 +4,7 @@ use headwater_protocol::text::Name;
 use headwater_protocol::{Seqno, ShardName};
 use serde_json::json;
 
-use crate::cluster::{ClusterArgs, CommitArgs, seqno, shard_name};
+use crate::cluster::{ClusterArgs, WriteArgs, seqno, shard_name};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -20,12 +20,12 @@ pub(crate) struct TruncateArgs {
     #[arg(value_parser = seqno)]
     cut: Seqno,
     #[command(flatten)]
-    commit: CommitArgs,
+    write: WriteArgs,
 }
 
 /// Removes a shard's oldest entries.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: TruncateArgs) -> Result<Exit, Failure> {
-    let client = cluster.client(ReadFrom::Replicas).await?.with_commit(args.commit.commit);
+    let client = args.write.client(cluster, ReadFrom::Replicas).await?;
     let (shard, cut) = (&args.shard, args.cut);
     let done = client.truncate(shard, cut).await.map_err(Failure::shard(shard))?;
     let json = json!({ "shard": shard, "cut": cut, "removed": done.removed, "lsn": done.lsn });

@@ -38,6 +38,11 @@ macro_rules! methods {
             self.with_client(|client| client.with_commit(mode))
         }
 
+        /// Like [`Client::with_request_id`].
+        pub fn with_request_id(&self, id: impl Into<String>) -> Self {
+            self.with_client(|client| client.with_request_id(id))
+        }
+
         /// Like [`Client::position`]. It is zero in a forked child.
         pub fn position(&self) -> Lsn {
             self.inner().map_or(Lsn::ZERO, |session| session.client.position())

@@ -1,7 +1,7 @@
 //! Sends the writes of a node's HTTP and PostgreSQL endpoints to the RW, through a native client.
 //!
 //! - That client has full access, so an endpoint authorizes every name in a write first (P4).
-//! - A write whose outcome is unknown is not sent again, unless it has a producer (P3).
+//! - A write whose outcome is unknown is sent again only with its request id (P3).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -7,6 +7,7 @@ mod browser;
 mod call;
 mod error;
 mod events;
+mod idempotency;
 mod input;
 mod openapi;
 mod output;
@@ -29,6 +30,7 @@ use hyper::body::Incoming;
 use crate::auth::{Authenticator, Login};
 use crate::connection::Peer;
 pub(crate) use error::ApiError;
+pub(crate) use idempotency::has_key;
 use route::Route;
 
 const LINGER_MAX: Duration = Duration::from_secs(2);
@@ -108,6 +110,7 @@ impl Api {
     pub(crate) async fn respond(self: &Arc<Self>, request: Request<Incoming>, caller: Caller) -> Response {
         // Requests may be pipelined.
         pace().await;
+        let has_key = has_key(&request);
         let (head, mut body) = request.into_parts();
         let awaits_response = head.headers.contains_key(EXPECT);
         match route::dispatch(self, caller, head, &mut body).await {
@@ -116,7 +119,7 @@ impl Api {
                 if !awaits_response && error.status() != StatusCode::REQUEST_TIMEOUT {
                     input::discard(&mut body).await;
                 }
-                error.into_response()
+                error.of_request(has_key).into_response()
             }
         }
     }

@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use crate::api::{Api, ApiError, linger};
+use crate::api::{Api, ApiError, has_key, linger};
 use peer::IdleTimer;
 pub(crate) use peer::Peer;
 use socket::Socket;
@@ -151,7 +151,7 @@ impl Connections {
             }
             (true, Some(api)) => match api.admit(request.headers(), peer).await {
                 Ok(caller) => return Ok(api.respond(request, caller).await),
-                Err(error) => error.into_response(),
+                Err(error) => error.of_request(has_key(&request)).into_response(),
             },
         };
         Box::pin(linger(request)).await;

@@ -4,6 +4,7 @@ use headwater_protocol::commit::Outcome;
 use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
+use headwater_protocol::request_id::Attempt;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
 
@@ -22,7 +23,7 @@ pub(crate) enum Message {
 /// Whether decoding the frame would delay other sessions. A list of small items costs far more than one large item.
 #[inline]
 pub(crate) fn is_costly(frame: &Frame) -> bool {
-    let has_lists = || v2::RequestFrame::is_new(v2::RequestFrame::plain_kind(frame.kind));
+    let has_lists = || v2::RequestFrame::has_lists(frame.kind, &frame.body);
     frame.body.len() > 64 << 10 && (has_lists() || frame.body.len() > 512 << 10)
 }
 
@@ -85,9 +86,21 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::Retention { consistency } => {
             Operation::Read(Read::Retention { prefix: "".into() }, consistency)
         }
+        v2::Request::WriteShard { write, mode } => Operation::Write(Write::Shard(write), mode),
+        v2::Request::LogEnd => Operation::LogEnd,
+        v2::Request::WithId(parts) => return message_with_id(*parts),
         v2::Request::WithMeta(request) => return message_with_meta(*request),
         _ => return Message::Unsupported,
     })
+}
+
+/// Like [`message`], with a request id. Only a write can have one.
+#[inline(never)]
+fn message_with_id((attempt, request): (Attempt, v2::Request)) -> Message {
+    let Message::Operation(Operation::Write(write, mode)) = message(request) else {
+        return Message::Unsupported;
+    };
+    Message::Operation(Operation::Write(write.with_id(attempt), mode))
 }
 
 /// Like [`message`], with entry metadata requested. A request that returns no entries is unsupported.
@@ -132,6 +145,9 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Acknowledged(json) => Response::Obeyed(json),
         Reply::Error(error) => Response::Error(error),
         Reply::WithMeta(reply, metas) => return v2::Response::WithMeta(Box::new(response(*reply)), metas),
+        Reply::Recorded { repeated, reply } => {
+            return v2::Response::Recorded { repeated, response: Box::new(response(*reply)) };
+        }
         Reply::Passed(_) | Reply::Planned(_) => {
             Response::Error(Error::InvalidArgument("an unfinished read has no response".into()))
         }
@@ -182,6 +198,7 @@ impl Size {
             Reply::Retention { policies, .. } => {
                 frame.with(policies.iter().map(|policy| 29 + policy.prefix.len()).sum())
             }
+            Reply::Recorded { reply, .. } => Size::of(reply),
             Reply::Error(_) => frame.with(192),
             _ => frame,
         }

@@ -62,7 +62,7 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{ConnectionPermit, ConnectionPermits, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
-pub use operation::{Operation, Read, Reply, Write};
+pub use operation::{Identified, Operation, Read, Reply, Write};
 pub use pace::{Sliced, next_slice, offload, pace, slice_is_over};
 pub use prefix::Prefix;
 pub use prefix_watch::stream_changes;

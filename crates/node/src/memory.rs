@@ -21,7 +21,8 @@
 //!
 //! A cgroup's limit is its `memory.max`, `memory.high` or `memory.limit_in_bytes`.
 //!
-//! The last quarter of the capacity holds the reserve, and absorbs heap fragmentation and growing arrays.
+//! The last quarter of the capacity holds the reserve and the receipts of request ids, and absorbs heap fragmentation and
+//! growing arrays.
 //!
 //! # Memory for clients
 //!

@@ -1,16 +1,20 @@
 //! The requests that a role handles and their replies, whatever the endpoint or protocol version.
 
+mod identified;
+
 use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::feed::{FeedBatch, FeedGap, FeedStart};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::retention::RetentionPolicy;
+use headwater_protocol::shard_write::ShardWrite;
 use headwater_protocol::text::Name;
 use headwater_protocol::{
     CommitMode, Consistency, Entry, Error, Lsn, PackedMeta, Seqno, ShardInfo, ShardName,
 };
 use headwater_security::{Principal, Role};
 
+pub use self::identified::Identified;
 use crate::reserved::policies::PolicyChange;
 use crate::{PlannedScan, Prefix};
 
@@ -37,6 +41,7 @@ pub enum Operation {
         consistency: Consistency,
     },
     Status,
+    LogEnd,
     /// A control command, as JSON.
     Command(Bytes),
 }
@@ -101,6 +106,8 @@ pub enum Write {
     Truncate { shard: ShardName, cut: Seqno },
     Commit(Commit),
     Retention(Box<PolicyChange>),
+    Shard(ShardWrite),
+    Identified(Box<Identified>),
 }
 
 /// The result of an [`Operation`]. A watch has many.
@@ -153,6 +160,11 @@ pub enum Reply {
         lsn: Lsn,
     },
     Commit(Outcome),
+    /// The result of all attempts with a request id.
+    Recorded {
+        repeated: bool,
+        reply: Box<Reply>,
+    },
     Watched {
         entries: Vec<Entry>,
         lsn: Lsn,
@@ -192,7 +204,7 @@ impl Operation {
             Operation::Read(..) => Kind::Read,
             Operation::Write(..) => Kind::Write,
             Operation::Watch { .. } | Operation::WatchPrefix { .. } | Operation::Feed { .. } => Kind::Watch,
-            Operation::Status | Operation::Command(_) => Kind::Control,
+            Operation::Status | Operation::LogEnd | Operation::Command(_) => Kind::Control,
         }
     }
 
@@ -215,13 +227,22 @@ impl Operation {
             )
             | Operation::WatchPrefix { prefix, .. }
             | Operation::Feed { prefix, .. } => prefix.narrow(user),
-            Operation::Write(
-                Write::CompareAndSet { shard, .. }
-                | Write::Begin { shard, .. }
-                | Write::Truncate { shard, .. },
-                _,
-            ) => user.require(Role::Writer, shard.as_str()),
-            Operation::Write(Write::Commit(commit), _) => {
+            Operation::Write(write, _) => write.authorize(user),
+            // A status reveals no shard's contents.
+            Operation::Status | Operation::LogEnd => user.require_role(Role::Reader),
+            Operation::Command(_) => user.require_role(Role::Admin),
+        }
+    }
+}
+
+impl Write {
+    fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
+        match self {
+            Write::CompareAndSet { shard, .. }
+            | Write::Begin { shard, .. }
+            | Write::Truncate { shard, .. }
+            | Write::Shard(ShardWrite { shard, .. }) => user.require(Role::Writer, shard.as_str()),
+            Write::Commit(commit) => {
                 // A commit without operations only reads.
                 let needed = if commit.operations.is_empty() { Role::Reader } else { Role::Writer };
                 let conditions = commit.conditions.iter().map(|condition| condition.name());
@@ -230,10 +251,8 @@ impl Operation {
                 authorize_items(user, "condition", conditions)?;
                 authorize_items(user, "operation", operations)
             }
-            Operation::Write(Write::Retention(change), _) => user.require(Role::Admin, &change.policy.prefix),
-            // A status reveals no shard's contents.
-            Operation::Status => user.require_role(Role::Reader),
-            Operation::Command(_) => user.require_role(Role::Admin),
+            Write::Retention(change) => user.require(Role::Admin, &change.policy.prefix),
+            Write::Identified(identified) => identified.authorize(user),
         }
     }
 }
@@ -264,9 +283,15 @@ impl Reply {
         if let Reply::WithMeta(reply, metas) = self { (*reply, metas) } else { (self, Vec::new()) }
     }
 
+    /// Marks it as the result of all attempts with its request id.
+    pub fn recorded(self, repeated: bool) -> Reply {
+        Reply::Recorded { repeated, reply: Box::new(self) }
+    }
+
     /// The error, if this is one.
     pub fn error(&self) -> Option<&Error> {
-        if let Reply::Error(error) = self { Some(error) } else { None }
+        let plain = if let Reply::Recorded { reply, .. } = self { reply } else { self };
+        if let Reply::Error(error) = plain { Some(error) } else { None }
     }
 
     /// The state that a read's result reflects.
@@ -291,6 +316,7 @@ impl Reply {
                 Some(*lsn)
             }
             Reply::Commit(outcome) => Some(outcome.lsn()),
+            Reply::Recorded { reply, .. } => reply.lsn(),
             read => read.reflects().map(|reflects| reflects.lsn),
         }
     }

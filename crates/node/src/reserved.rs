@@ -1,4 +1,5 @@
-//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state, and the retention policies.
+//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state, the retention policies, and
+//! receipts.
 //!
 //! The names are not forbidden, because `headwater import` writes them like any other, and an operator repairs
 //! a catalog by appending to it. Instead, a write must leave a state that SQL statements could have left.
@@ -11,10 +12,12 @@ pub mod policies;
 
 use bytes::Bytes;
 use headwater_protocol::commit::Operation;
-use headwater_protocol::{Error, Seqno, ShardName, retention};
+use headwater_protocol::request_id::RequestId;
+use headwater_protocol::shard_write::Action;
+use headwater_protocol::{Error, Seqno, ShardName, receipt, retention};
 
 use crate::memory::Plan;
-use crate::{Write, offload};
+use crate::{Identified, Write, offload};
 
 /// The prefix of all reserved shards.
 pub const PREFIX: &str = retention::EXEMPT;
@@ -37,13 +40,20 @@ pub fn is_affected(write: &Write) -> bool {
         Write::Truncate { .. } => false,
         Write::Retention(_) => false,
         Write::Commit(commit) => commit.operations.iter().any(|operation| is_protected(operation.shard())),
+        Write::Shard(write) => is_protected(&write.shard),
+        Write::Identified(identified) => has_protected_producer(identified) || is_affected(&identified.write),
     }
+}
+
+fn has_protected_producer(identified: &Identified) -> bool {
+    matches!(&identified.attempt.id, RequestId::Producer { shard, .. } if is_protected(shard))
 }
 
 #[inline]
 fn is_protected(shard: &ShardName) -> bool {
     let name = shard.as_str();
-    name.starts_with(PREFIX) && (name == CATALOG || name == retention::SHARD || name.starts_with(MARKERS))
+    name.starts_with(PREFIX)
+        && (matches!(name, CATALOG | retention::SHARD | receipt::SHARD) || name.starts_with(MARKERS))
 }
 
 /// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan
@@ -61,7 +71,19 @@ fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
         Write::CompareAndSet { shard, data, .. } => return new_entry(shard, Seqno::ZERO, data),
         Write::Begin { shard, seqno, data } => return new_entry(shard, *seqno, data),
         Write::Truncate { .. } | Write::Retention(_) => return Ok(None),
-        Write::Commit(commit) => &commit.operations,
+        Write::Commit(commit) => &commit.operations[..],
+        Write::Shard(write) => match write.data() {
+            Some(data) => return new_entry(&write.shard, Seqno::ZERO, data),
+            None if write.action != Action::Delete => return Ok(None),
+            None if write.shard.as_str() == CATALOG => return Err(catalog_deleted()),
+            None => return protect_policies(&write.shard).map(|()| None),
+        },
+        Write::Identified(identified) if has_protected_producer(identified) => {
+            return Err(Error::InvalidArgument(
+                "the producer's shard is reserved; choose another name".into(),
+            ));
+        }
+        Write::Identified(identified) => return new_catalog(&identified.write),
     };
     let (mut head, mut is_deleted) = (None, false);
     for operation in operations.iter().filter(|operation| is_protected(operation.shard())) {
@@ -82,14 +104,21 @@ fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
             (head, is_deleted) = (written, false);
         }
     }
-    if is_deleted { Err(rejected(format_args!("{CATALOG} cannot be deleted"))) } else { Ok(head) }
+    if is_deleted { Err(catalog_deleted()) } else { Ok(head) }
+}
+
+fn catalog_deleted() -> Error {
+    rejected(format_args!("{CATALOG} cannot be deleted"))
 }
 
 /// Checks an entry of a protected shard, and returns it if it is a catalog. `first` is its seqno if it starts the
 /// shard.
 fn new_entry<'a>(shard: &ShardName, first: Seqno, data: &'a Bytes) -> Result<Option<&'a Bytes>, Error> {
     protect_policies(shard)?;
-    if first.get() > FIRST_SEQNO_MAX {
+    if shard.as_str() == receipt::SHARD {
+        // I4: such an entry could pass for another user's receipt.
+        Err(Error::InvalidArgument("the shard is reserved for request ids. Nothing was written".into()))
+    } else if first.get() > FIRST_SEQNO_MAX {
         Err(rejected(format_args!("its first seqno must not exceed {FIRST_SEQNO_MAX}")))
     } else if shard.as_str() == CATALOG {
         Ok(Some(data))

@@ -125,6 +125,7 @@ pub(crate) fn busy_log(log: Option<&Arc<ShardLog>>, operation: &Operation) -> Op
         | Operation::WatchPrefix { .. }
         | Operation::Feed { .. }
         | Operation::Status
+        | Operation::LogEnd
         | Operation::Command(_) => false,
     };
     log.filter(|log| log.is_busy() && blocks(log)).cloned()

@@ -97,6 +97,9 @@ const AFTER_DELETED_HEAD: &str = "; to reuse the name, recreate it at a higher s
 const MEMORY_QUOTA: &str = "the memory quota is exhausted";
 const UPGRADE_NEEDED: &str = "this write needs log format 2";
 const FORMAT_3_NEEDED: &str = "needs log format 3; run `headwater upgrade-format`";
+const FORMAT_4_NEEDED: &str = "needs log format 4; run `headwater upgrade-format`";
+const ID_REUSED: &str = "the request id was used for another write";
+const ID_EXPIRED: &str = "the request id has expired";
 const HISTORY_UNREADABLE: &str = "it cannot read its history";
 const HISTORY_LOST: &str = "the position is not in this cluster's history";
 
@@ -140,6 +143,33 @@ impl Error {
         Error::InvalidArgument(format!("{feature} {FORMAT_3_NEEDED}"))
     }
 
+    /// The [`Error::InvalidArgument`] for a request id on a log that cannot store it.
+    pub fn id_needs_format_4() -> Error {
+        Error::InvalidArgument(format!("a request id {FORMAT_4_NEEDED}"))
+    }
+
+    /// The [`Error::InvalidArgument`] for a request id whose receipt is for other contents.
+    pub fn id_reused() -> Error {
+        Error::InvalidArgument(format!("{ID_REUSED}; this one was not executed. Give each write its own id"))
+    }
+
+    /// Whether this is an [`Error::id_reused`].
+    pub fn is_id_reused(&self) -> bool {
+        matches!(self, Error::InvalidArgument(text) if text.starts_with(ID_REUSED))
+    }
+
+    /// The [`Error::Unknown`] for a retry whose receipt, if it had one, may have been dropped.
+    pub fn id_expired() -> Error {
+        Error::Unknown(format!(
+            "{ID_EXPIRED}: too many writes have followed its first attempt. Read the shard before you repeat it"
+        ))
+    }
+
+    /// Whether this is an [`Error::id_expired`].
+    pub fn is_id_expired(&self) -> bool {
+        matches!(self, Error::Unknown(text) if text.starts_with(ID_EXPIRED))
+    }
+
     /// The [`Error::InvalidArgument`] for a feed that starts after changes that the log does not have.
     pub fn history_lost(why: impl Display) -> Error {
         Error::InvalidArgument(format!(
@@ -152,10 +182,10 @@ impl Error {
         matches!(self, Error::InvalidArgument(text) if text.starts_with(HISTORY_LOST))
     }
 
-    /// Whether this is an [`Error::upgrade_needed`] or an [`Error::needs_format_3`].
+    /// Whether the request needs a later log format.
     pub fn is_upgrade_needed(&self) -> bool {
         let Error::InvalidArgument(text) = self else { return false };
-        text.starts_with(UPGRADE_NEEDED) || text.ends_with(FORMAT_3_NEEDED)
+        text.starts_with(UPGRADE_NEEDED) || text.ends_with(FORMAT_3_NEEDED) || text.ends_with(FORMAT_4_NEEDED)
     }
 
     /// The [`Error::ReplicaBehind`] of a node that cannot read a history file. Clients then try another node.

@@ -23,6 +23,8 @@ pub const COMMITS: u32 = 2;
 pub const ENTRY_META: u32 = 3;
 /// The log format in which each new epoch has a random [id](crate::EpochStart::id).
 pub const EPOCH_IDS: u32 = 4;
+/// The log format in which a record can have a [receipt](crate::receipt).
+pub const RECEIPTS: u32 = 4;
 /// The newest log format that this program reads.
 pub const NEWEST: u32 = EPOCH_IDS;
 

@@ -33,7 +33,7 @@ pub const CLIENT: [u8; 8] = *b"HDWTRCLI";
 /// The preamble's first bytes on a replication connection.
 pub const REPLICATION: [u8; 8] = *b"HDWTRREP";
 /// The versions of both protocols that this program supports.
-pub const VERSIONS: Versions = Versions { oldest: 1, newest: 3 };
+pub const VERSIONS: Versions = Versions { oldest: 1, newest: 4 };
 
 /// Preamble flag: a client will authenticate, or a node requires authentication.
 pub const LOGIN: u8 = 1;

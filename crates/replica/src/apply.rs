@@ -226,7 +226,7 @@ impl Applier {
                         copy.enqueue(&record, header, body);
                     }
                     if let Some(table) = &self.table {
-                        match &record.record {
+                        match record.record.plain() {
                             AnyRecord::V1(Record::Change(change)) => table.stamp(change, record.end, log),
                             AnyRecord::V1(Record::EpochStart(..) | Record::Close)
                             | AnyRecord::Format
@@ -274,13 +274,14 @@ fn apply(
     selection: Option<&Selection>,
 ) -> Result<(), ApplyError> {
     let Received { record, end: lsn, time_ms, .. } = received;
-    // Only an embedded replica has a selection. It serves no entry metadata, so it does not store the time.
+    // Only an embedded replica has a selection. It serves no entry metadata, and never becomes the RW, so it
+    // stores neither times nor receipts.
     let applier = log.record(lsn, selection.is_none().then_some(time_ms));
     let apply = |record: AnyRecord| {
         record.apply_with(if lsn <= consistency_point { applier.replaying() } else { applier })
     };
     let applied = match selection {
-        Some(selection) => apply_selected(selection, record, log, apply),
+        Some(selection) => apply_selected(selection, record.into_plain(), log, apply),
         None => apply(record),
     };
     applied.map_err(|violation| ApplyError::Violation { lsn, violation })

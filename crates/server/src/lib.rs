@@ -452,7 +452,9 @@ impl Node {
     fn empty_log(&self) -> Arc<ShardLog> {
         let limits = memory::eviction(&self.config, self.host.memory());
         let with_store = |dir: &Arc<DataDir>| ShardLog::with_store(LayerStore::empty(dir.path(), limits));
-        Arc::new(self.dir.as_ref().map(with_store).unwrap_or_default())
+        let log = self.dir.as_ref().map(with_store).unwrap_or_default();
+        log.receipts().fit(self.host.memory().plan().startup_max);
+        Arc::new(log)
     }
 
     fn quarantine(&self, what: &str, why: &str) -> Result<(), OpenError> {

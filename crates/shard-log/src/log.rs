@@ -22,6 +22,7 @@ use crate::map::{Map, hash_of};
 use crate::memory::{entries_memory, metas_memory, shard_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::prefix_watch::PrefixWatch;
+use crate::receipts::Receipts;
 use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
 use crate::store::ColdStore;
 use crate::watch::{Watch, Watches};
@@ -79,6 +80,7 @@ pub struct ShardLog {
     evicted: Mutex<Evicted>,
     /// Set before the first evicted entry's shard is unlocked.
     has_evicted: AtomicBool,
+    receipts: CachePadded<Mutex<Receipts>>,
 }
 
 /// The effect of a change.
@@ -122,6 +124,7 @@ impl ShardLog {
             store: None,
             evicted: Mutex::default(),
             has_evicted: AtomicBool::new(false),
+            receipts: CachePadded::default(),
         }
     }
 

@@ -85,11 +85,18 @@ impl Step {
 
     /// The format 1 change with the same effect, if there is one.
     pub fn to_change(&self) -> Option<Change> {
-        let shard = self.shard.clone();
-        match self.kind {
-            StepKind::Append => Some(Change::Append { shard, seqno: self.first, data: self.data.clone() }),
-            StepKind::Truncate => Some(Change::Truncate { shard, cut: self.last.next()? }),
-            StepKind::Delete | StepKind::Recreate => None,
+        self.clone().into_change().ok()
+    }
+
+    /// Like [`Step::to_change`], without the allocation that sharing its data needs.
+    #[inline]
+    pub fn into_change(self) -> Result<Change, Step> {
+        match (self.kind, self.last.next()) {
+            (StepKind::Append, _) => {
+                Ok(Change::Append { shard: self.shard, seqno: self.first, data: self.data })
+            }
+            (StepKind::Truncate, Some(cut)) => Ok(Change::Truncate { shard: self.shard, cut }),
+            _ => Err(self),
         }
     }
 }

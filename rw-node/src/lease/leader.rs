@@ -213,6 +213,9 @@ fn withheld(reply: Reply, visible: Lsn) -> Reply {
         {
             unknown(lsn)
         }
+        Reply::Recorded { .. } => Error::Unknown(
+            "the write's receipt is in the log, but this node lost its etcd leader lease".into(),
+        ),
         read if read.reflects().is_some() => {
             Error::ReplicaBehind { applied: visible, why: "it lost its etcd leader lease".into() }
         }

@@ -10,10 +10,12 @@ use headwater_protocol::{CommitMode, Error};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
-use crate::write::writer::{Decide, Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Writer};
+use crate::write::writer::{
+    Decide, Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Submission, WriteId, Writer,
+};
 
 /// A write with more data, or with more conditions and operations, is offloaded.
-const INLINE_BYTES_MAX: usize = 512 << 10;
+pub(super) const INLINE_BYTES_MAX: usize = 512 << 10;
 const INLINE_ITEMS_MAX: usize = 1000;
 /// How often a write checks a busy writer lock, or a full quota.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
@@ -23,42 +25,32 @@ impl Rw {
     pub(super) fn write(
         self: &Arc<Self>,
         write: Write,
+        id: Option<WriteId>,
         mode: Option<CommitMode>,
         deadline: Instant,
     ) -> Handled {
-        match write {
-            Write::Commit(commit) => self.atomic(commit, mode, deadline),
-            Write::CompareAndSet { shard, expected, data } => self.decide_or_offload(
-                data.len() > INLINE_BYTES_MAX,
-                mode,
-                deadline,
-                move |writer, condition| writer.compare_and_set(shard, expected, data, condition),
-            ),
-            Write::Begin { shard, seqno, data } => self.decide_or_offload(
-                data.len() > INLINE_BYTES_MAX,
-                mode,
-                deadline,
-                move |writer, condition| writer.begin(shard, seqno, data, condition),
-            ),
-            Write::Truncate { shard, cut } => {
-                self.decide_or_offload(false, mode, deadline, move |writer, condition| {
-                    writer.truncate(shard, cut, condition)
-                })
-            }
-            Write::Retention(change) => {
-                self.decide_or_offload(true, mode, deadline, move |writer, condition| {
-                    writer.change_policies(*change, condition)
-                })
-            }
-            _ => Handled::unsupported(),
+        if let Write::Commit(commit) = write {
+            // A commit without operations is a read: it needs no receipt, and its user may not log one.
+            let id = id.filter(|_| !commit.operations.is_empty());
+            return match self.committer.writer.prepare(&commit) {
+                Ok(prefixes) => self.check_prefixes(commit, prefixes, id, mode, deadline),
+                Err(error) => error.into(),
+            };
         }
-    }
-
-    fn atomic(self: &Arc<Self>, commit: Commit, mode: Option<CommitMode>, deadline: Instant) -> Handled {
-        match self.committer.writer.prepare(&commit) {
-            Ok(prefixes) => self.check_prefixes(commit, prefixes, mode, deadline),
-            Err(error) => error.into(),
-        }
+        let is_large = write.bytes() > INLINE_BYTES_MAX || matches!(write, Write::Retention(_));
+        self.decide_or_offload(is_large, mode, deadline, move |writer, condition| {
+            let submission = Submission { condition, id };
+            match write {
+                Write::CompareAndSet { shard, expected, data } => {
+                    writer.compare_and_set(shard, expected, data, submission)
+                }
+                Write::Begin { shard, seqno, data } => writer.begin(shard, seqno, data, submission),
+                Write::Truncate { shard, cut } => writer.truncate(shard, cut, submission),
+                Write::Shard(write) => writer.write_shard(write, submission),
+                Write::Retention(change) => writer.change_policies(*change, submission),
+                _ => Decided::refused(Error::InvalidArgument("this node does not support the write".into())),
+            }
+        })
     }
 
     /// Continues the prefix checks for one slice, and decides the commit once they are complete.
@@ -66,6 +58,7 @@ impl Rw {
         self: &Arc<Self>,
         commit: Commit,
         mut prefixes: PrefixChecks,
+        id: Option<WriteId>,
         mode: Option<CommitMode>,
         deadline: Instant,
     ) -> Handled {
@@ -87,7 +80,7 @@ impl Rw {
                 return Handled::Preparing(Box::pin(async move {
                     pace().await;
                     rw.committer.log.ready().await;
-                    rw.check_prefixes(commit, prefixes, mode, deadline)
+                    rw.check_prefixes(commit, prefixes, id, mode, deadline)
                 }));
             }
         }
@@ -96,7 +89,7 @@ impl Rw {
             // Each prefix is compared with every shard that has an uncommitted write.
             || prefixes.count() as u64 * self.wal.appended().since(self.wal.published()) > INLINE_BYTES_MAX as u64;
         self.decide_or_offload(is_large, mode, deadline, move |writer, condition| {
-            writer.commit(commit, prefixes, condition)
+            writer.commit(commit, prefixes, Submission { condition, id })
         })
     }
 

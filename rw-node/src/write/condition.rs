@@ -83,6 +83,12 @@ impl ReplicaPositions {
         self.lsns(word).filter(|position| *position >= lsn).count() >= usize::from(mode.replicas())
     }
 
+    /// Whether a visible write at `lsn` can be acknowledged in `mode`.
+    pub(crate) fn acknowledge(&self, mode: CommitMode, lsn: Lsn) -> bool {
+        let CommitMode::Applied(replicas) = mode else { return self.satisfy(mode, lsn) };
+        self.lsns(progress::APPLIED).filter(|position| *position >= lsn).count() >= usize::from(replicas)
+    }
+
     fn lsns(&self, word: usize) -> impl Iterator<Item = Lsn> {
         self.0.iter().map(move |positions| positions[word - progress::RECEIVED])
     }

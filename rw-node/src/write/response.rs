@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_node::{Handled, Reply, offload};
 use headwater_protocol::{CommitMode, Error, Lsn};
-use tokio::time::timeout_at;
+use tokio::time::{sleep, sleep_until, timeout_at};
 use tracing::debug_span;
 
 use crate::write::commit::Committer;
@@ -20,6 +20,9 @@ use crate::write::writer::{Basis, Decided, Writer};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_rw_node::answer";
+
+/// How often a repetition checks the ROs' positions. They notify the RW only for records that are not committed.
+const POSITIONS_POLL: Duration = Duration::from_millis(20);
 
 impl Committer {
     /// Decides a write now. The caller starts the flush. The response waits until the records that it depends on are
@@ -55,7 +58,10 @@ impl Committer {
         let began = Instant::now();
         let Decided { reply, basis, after, .. } =
             debug_span!(target: LOG_TARGET, "append").in_scope(|| decide(&self.writer, condition));
-        let is_write = basis == Basis::Record;
+        if basis == Basis::Repetition {
+            return Handled::Later(self.clone().repeat(reply, after, condition.mode, deadline).boxed());
+        }
+        let is_write = matches!(basis, Basis::Record | Basis::Receipt);
         if is_write {
             self.stages.append.record_since(began);
         }
@@ -88,15 +94,39 @@ impl Committer {
         Handled::Later(wait.boxed())
     }
 
+    /// Returns an earlier attempt's reply once its record meets `mode`. It may have committed in a weaker mode.
+    async fn repeat(self: Arc<Self>, reply: Reply, lsn: Lsn, mode: CommitMode, deadline: Instant) -> Reply {
+        let is_met = async {
+            self.visible().reached(lsn).await;
+            while !self.replicas.positions().acknowledge(mode, lsn) {
+                sleep(POSITIONS_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = is_met => return self.if_current(reply, Basis::Repetition),
+            () = sleep_until(deadline.into()) => {}
+            () = self.until_waits_aborted() => {}
+        }
+        Reply::Error(Error::Unknown(format!(
+            "an earlier attempt is in the log by LSN {lsn}, but has not met the commit mode `{mode}`"
+        )))
+    }
+
     /// Withholds a reply that depends on the shards' states, unless the quorum lease shows that they are the newest.
     ///
     /// A write that was made is always acknowledged. The ROs of its commit mode have it, and if that mode is at least
     /// the default, every promotion quorum includes one of them (E4).
     fn if_current(&self, reply: Reply, basis: Basis) -> Reply {
-        if basis == Basis::State
+        if matches!(basis, Basis::State | Basis::Receipt | Basis::Repetition)
             && let Some(why) = self.quorum_lease.refusal(Duration::ZERO)
         {
-            return Reply::Error(Error::ReplicaBehind { applied: self.visible().get(), why });
+            return Reply::Error(match basis {
+                Basis::Repetition => {
+                    Error::Unknown(format!("an earlier attempt is in this RW's log, but {why}"))
+                }
+                _ => Error::ReplicaBehind { applied: self.visible().get(), why },
+            });
         }
         reply
     }

@@ -4,7 +4,10 @@
 
 mod atomic;
 mod format;
+mod once;
 mod plan;
+mod producer;
+mod single;
 mod prefixes;
 mod quota;
 mod retention;
@@ -19,12 +22,13 @@ use headwater_node::Reply;
 use headwater_node::memory::Memory;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName, formats};
-use headwater_shard_log::{Change, ShardLog, Step, Violation};
+use headwater_shard_log::{Change, Receipts, ShardLog, Step, Violation};
 use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub(crate) use self::once::{Submission, WriteId};
 pub(crate) use self::quota::{Decide, Deferred, EVICTION_BEHIND};
 use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
@@ -43,15 +47,36 @@ struct Tentative {
 
 /// What a record does.
 pub(crate) enum Write {
-    /// A format 1 record, and the shard's lowest seqno before it.
+    /// A format 1 change, and the shard's lowest seqno before it.
     One(Change, Seqno),
-    /// A format 2 record.
+    /// An atomic commit. It is empty if the record has only a receipt.
     Commit(Vec<Step>),
     /// The start of this format: 3 or later.
     Format(u32),
 }
 
 impl Write {
+    /// Format 1 is used wherever it suffices, so that those writes work before every member is upgraded. Without the
+    /// shard's lowest seqno `lo`, an append counts as creating its shard until it is visible.
+    #[inline]
+    fn of(steps: impl AsRef<[Step]> + IntoIterator<Item = Step>, lo: Option<Seqno>) -> Write {
+        if steps.as_ref().len() != 1 {
+            return Write::Commit(steps.into_iter().collect());
+        }
+        let step = steps.into_iter().next().expect("there is one step");
+        let lo = lo.unwrap_or(step.first);
+        step.into_change().map_or_else(|step| Write::Commit(vec![step]), |change| Write::One(change, lo))
+    }
+
+    /// Its record without a receipt.
+    fn encode(&self) -> Prepared {
+        match self {
+            Write::One(change, _) => Prepared::new(change),
+            Write::Commit(steps) => Prepared::commit(steps),
+            Write::Format(format) => Prepared::start_of_format(*format),
+        }
+    }
+
     /// Stamps the shards and pages that it changes (W3).
     pub(crate) fn stamp(&self, table: &Table, lsn: Lsn) {
         match self {
@@ -112,6 +137,10 @@ pub(crate) enum Basis {
     Record,
     /// The shards' states. The reply is true only if no other RW has written since (E3).
     State,
+    /// Both: the request changed nothing, but appended its receipt (I2).
+    Receipt,
+    /// The record of an earlier attempt, which must also meet this attempt's commit mode.
+    Repetition,
     /// Nothing in the log.
     Request,
 }
@@ -134,7 +163,11 @@ impl Decided {
         Decided { reply: reply.into(), basis: Basis::State, after, deferred: None }
     }
 
-    fn refused(error: Error) -> Decided {
+    fn repeated(reply: Reply, after: Lsn) -> Decided {
+        Decided { reply: reply.recorded(true), basis: Basis::Repetition, after, deferred: None }
+    }
+
+    pub(crate) fn refused(error: Error) -> Decided {
         Decided { reply: error.into(), basis: Basis::Request, after: Lsn::ZERO, deferred: None }
     }
 
@@ -153,7 +186,8 @@ impl Decided {
 /// Orders every write (W1).
 ///
 /// - A decision and its append happen under one lock, so that a shard's order is the log's. One lock serves
-///   all shards: chained checksums serialize appends anyway, and the lock covers only two lookups and a copy.
+///   all shards: chained checksums serialize appends anyway, and the lock covers only lookups and the
+///   record's encoding.
 /// - Writes are decided against the appended state, while readers see the committed state in `log`.
 ///   `tentative` is the overlay: it holds exactly the shards that have a record in `in_flight`, or one that
 ///   is being made visible. A second full state would double the memory, and deciding against the committed
@@ -175,6 +209,8 @@ pub(crate) struct Writer {
     uncommitted: AtomicU64,
     /// The last result of [`Writer::is_busy`], so that only the first of many waiting writes blocks to find out.
     was_busy: AtomicBool,
+    /// See [`Writer::last_oversized`].
+    last_oversized: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -182,6 +218,12 @@ struct State {
     appender: Appender,
     tentative: HashMap<ShardName, Tentative>,
     in_flight: VecDeque<InFlight>,
+    /// The receipts of the records that are not visible yet. They move to the shard log under the writer lock.
+    receipts: Receipts,
+    /// The LSN of the last record that was taken for commit.
+    taken: Lsn,
+    /// The LSN of this epoch's last receipt for a retry.
+    last_retry: Lsn,
     added: quota::Added,
     /// The LSNs of the format records, committed or not.
     meta_since: Option<Lsn>,
@@ -204,6 +246,9 @@ impl Writer {
             appender,
             tentative: HashMap::new(),
             in_flight: VecDeque::new(),
+            receipts: Receipts::unbounded(),
+            taken: Lsn::ZERO,
+            last_retry: Lsn::ZERO,
             added: Default::default(),
             meta_since: log.features().meta_since,
             format_4_since: log.features().format_4_since,
@@ -220,6 +265,7 @@ impl Writer {
             memory: Memory::default(),
             uncommitted: AtomicU64::new(0),
             was_busy: AtomicBool::new(false),
+            last_oversized: AtomicU64::new(0),
             state: Mutex::new(state),
         }
     }
@@ -231,122 +277,6 @@ impl Writer {
             && (self.was_busy.load(Relaxed) || self.state.try_lock_for(Duration::from_micros(200)).is_none());
         self.was_busy.store(is_busy, Relaxed);
         is_busy
-    }
-
-    /// Appends `data` iff `expected` is the head.
-    pub(crate) fn compare_and_set(
-        &self,
-        shard: ShardName,
-        expected: Option<Seqno>,
-        data: Bytes,
-        condition: CommitCondition,
-    ) -> Decided {
-        let seqno = match expected.map(Seqno::next) {
-            None => Seqno::ZERO,
-            Some(Some(next)) => next,
-            Some(None) => {
-                return Decided::refused(invalid(format!(
-                    "the shard is at the largest seqno, {}",
-                    Seqno::MAX
-                )));
-            }
-        };
-        self.append(shard, seqno, data, condition, move |interval| match interval {
-            None if expected.is_none() => Ok(()),
-            Some(interval) if expected == Some(interval.head) => Ok(()),
-            None => Err(Reply::Mismatch { head: None, lsn: Lsn::ZERO }),
-            Some(interval) => Err(Reply::Mismatch { head: Some(interval.head), lsn: interval.lsn }),
-        })
-    }
-
-    /// The administrative first write at a given seqno.
-    pub(crate) fn begin(
-        &self,
-        shard: ShardName,
-        seqno: Seqno,
-        data: Bytes,
-        condition: CommitCondition,
-    ) -> Decided {
-        self.append(shard, seqno, data, condition, |interval| match interval {
-            None => Ok(()),
-            Some(interval) => Err(Reply::Error(Error::NotEmpty { head: interval.head })),
-        })
-    }
-
-    fn append(
-        &self,
-        shard: ShardName,
-        seqno: Seqno,
-        data: Bytes,
-        condition: CommitCondition,
-        check: impl FnOnce(Option<Tentative>) -> Result<(), Reply> + Send + 'static,
-    ) -> Decided {
-        if data.len() > self.entry_bytes_max {
-            return Decided::refused(invalid(format!(
-                "the entry exceeds entry_bytes_max: the limit is {} bytes, but it has {}",
-                self.entry_bytes_max,
-                data.len()
-            )));
-        }
-        self.memory.allocated(data.len());
-        let added = quota::append_memory(&shard, &data);
-        let change = Change::Append { shard: shard.clone(), seqno, data };
-        let record = Prepared::new(&change);
-        let mut state = self.state.lock();
-        if state.refuses {
-            return Decided::not_writable();
-        }
-        let stored = self.log.memory_bytes();
-        if state.must_defer(stored, added, self) {
-            let Change::Append { data, .. } = change else { unreachable!("it is an append") };
-            return Decided::deferred(added, move |writer, condition| {
-                writer.append(shard, seqno, data, condition, check)
-            });
-        }
-        let interval = state.interval(&self.log, &shard);
-        if let Some(tombstone) = interval.filter(|interval| interval.deleted) {
-            return Decided::deleted(&shard, tombstone);
-        }
-        if let Err(reply) = check(interval) {
-            return Decided::observed(reply, interval.map_or(Lsn::ZERO, |interval| interval.lsn));
-        }
-        let lo = interval.map_or(seqno, |interval| interval.lo);
-        match state.append(Write::One(change, lo), &record, condition, stored, self) {
-            Ok(lsn) => {
-                debug_assert!(interval.is_none_or(|before| before.head.next() == Some(seqno)));
-                state.tentative.insert(shard, Tentative { lo, head: seqno, lsn, deleted: false });
-                Decided::written(Reply::Committed { seqno, lsn }, lsn)
-            }
-            Err(error) => Decided::refused(error),
-        }
-    }
-
-    /// Removes entries below `cut`.
-    pub(crate) fn truncate(&self, shard: ShardName, cut: Seqno, condition: CommitCondition) -> Decided {
-        let change = Change::Truncate { shard: shard.clone(), cut };
-        let record = Prepared::new(&change);
-        let mut state = self.state.lock();
-        if state.refuses {
-            return Decided::not_writable();
-        }
-        let Tentative { lo, head, lsn: after, .. } = match state.interval(&self.log, &shard) {
-            None => return Decided::observed(Error::UnknownShard, Lsn::ZERO),
-            Some(tombstone) if tombstone.deleted => return Decided::deleted(&shard, tombstone),
-            Some(interval) => interval,
-        };
-        if cut > head {
-            return Decided::observed(Error::CutAboveHead { head }, after);
-        }
-        if cut <= lo {
-            return Decided::observed(Reply::Truncated { removed: 0, lsn: after }, after);
-        }
-        match state.append(Write::One(change, lo), &record, condition, self.log.memory_bytes(), self) {
-            Ok(lsn) => {
-                state.tentative.insert(shard, Tentative { lo: cut, head, lsn, deleted: false });
-                Decided::written(Reply::Truncated { removed: cut.get() - lo.get(), lsn }, lsn)
-            }
-            Err(error) => Decided::refused(error),
-        }
     }
 
     /// Dequeues the longest prefix of records that are flushed and satisfy `may_commit`. Also returns the new commit
@@ -361,7 +291,9 @@ impl Writer {
         let count = stays.unwrap_or(state.in_flight.len());
         let is_held_up = state.in_flight.get(count).is_some_and(|record| record.lsn <= flushed);
         let taken: Vec<InFlight> = state.in_flight.drain(..count).collect();
-        state.added.taken = taken.last().map_or(state.added.taken, |record| record.added);
+        if let Some(last) = taken.last() {
+            (state.taken, state.added.taken) = (last.lsn, last.added);
+        }
         let to = if is_held_up { taken.last().map(|record| record.lsn) } else { Some(flushed) };
         (taken, to)
     }
@@ -371,6 +303,8 @@ impl Writer {
     pub(crate) fn made_visible(&self, records: &[(ShardName, Lsn)]) {
         self.memory.observe(self.log.observe_memory());
         let mut state = self.state.lock();
+        let taken = state.taken;
+        state.receipts.move_into(&mut self.log.receipts(), taken);
         state.added.visible = state.added.taken;
         self.uncommitted.store(state.added.uncommitted(), Relaxed);
         for (shard, lsn) in records {
@@ -461,10 +395,6 @@ fn not_appended(error: AppendError) -> Error {
         AppendError::DiskFull => Error::DiskFull,
         AppendError::Closed => Error::Stopping,
     }
-}
-
-fn invalid(text: String) -> Error {
-    Error::InvalidArgument(text)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Commit and format records with valid checksums and arbitrary bodies, and the state that they produce.
 
-use headwater_protocol::{History, LastRecord};
+use headwater_protocol::receipt::IdKind;
+use headwater_protocol::{History, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_wal::{AnyRecord, Flaw, HEADER_BYTES, LogReader, Prepared};
 
@@ -12,6 +13,7 @@ const FORMAT_KIND: u64 = 7;
 
 /// The input is a sequence of bodies, each after a byte with its length. One of 8 bytes is that of a format record.
 pub(crate) fn run(mut input: &[u8]) {
+    let has_receipts = input == include_bytes!("../corpus/commits/receipts");
     let epoch_start = LOG.records[0].0;
     let mut log = FILES[0][BLOCK_BYTES..][..epoch_start.end.get() as usize].to_vec();
     while let Some((length, rest)) = input.split_first() {
@@ -31,7 +33,7 @@ pub(crate) fn run(mut input: &[u8]) {
     reader.push(&log);
     let (applied, replayed) = (ShardLog::new(), ShardLog::new());
     loop {
-        let (info, record) = match reader.next_record() {
+        let (info, record) = match reader.next_with_receipt() {
             Ok(Some(read)) => read,
             Ok(None) => break,
             Err(flaw) => {
@@ -55,5 +57,8 @@ pub(crate) fn run(mut input: &[u8]) {
         }
     }
     assert_eq!(applied.digest(), replayed.digest());
+    let receipts = |log: &ShardLog| Vec::from_iter(log.receipts().after(IdKind::Chosen, Lsn::ZERO));
+    assert_eq!(receipts(&applied), receipts(&replayed));
+    assert!(!has_receipts || receipts(&applied).len() == 6, "the receipts are not reached");
     check_state(&applied.into());
 }

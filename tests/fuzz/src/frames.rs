@@ -17,7 +17,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Every frame in these must decode. Feed positions have checksums, which no mutation would get right.
-const VALID_SEEDS: [&[u8]; 4] = [
+const VALID_SEEDS: [&[u8]; 5] = [
+    include_bytes!("../corpus/frames/request-ids"),
     include_bytes!("../corpus/frames/feed-requests"),
     include_bytes!("../corpus/frames/feed-responses"),
     include_bytes!("../corpus/frames/retention-requests"),
@@ -83,9 +84,10 @@ fn any_request(frame: &Frame) {
         assert!(items <= max + 1, "{items} items were decoded");
         items > max
     };
-    let plain = if let v2::Request::WithMeta(plain) = &request.request { plain } else { &request.request };
+    let plain = if let v2::Request::WithId(parts) = &request.request { &parts.1 } else { &request.request };
+    let plain = if let v2::Request::WithMeta(plain) = plain { plain } else { plain };
     let is_cut = match plain {
-        v2::Request::WithMeta(_) => panic!("a nested request was decoded"),
+        v2::Request::WithMeta(_) | v2::Request::WithId(_) => panic!("a nested request was decoded"),
         v2::Request::Commit { commit, .. } => {
             let is_cut = is_cut(commit.conditions.len(), COMMIT_CONDITIONS_MAX)
                 | is_cut(commit.operations.len(), COMMIT_OPERATIONS_MAX);

@@ -1,4 +1,4 @@
-//! Checkpoints of each format with valid checksums and arbitrary runs and removals.
+//! Checkpoints of each format with valid checksums and arbitrary runs, removals and receipts.
 
 use std::fs;
 
@@ -11,6 +11,7 @@ use crate::written::{BLOCK_BYTES, FILES, NAMES, seal_checkpoint};
 const VERSION_AT: usize = 8;
 const META_SINCE_AT: usize = 168;
 const HAS_COMMITS_AT: usize = 176;
+const FORMAT_4_SINCE_AT: usize = 192;
 /// The header, and a history of one epoch.
 const HEAD_BYTES: usize = BLOCK_BYTES + 56;
 const TRAILER_BYTES: usize = 64;
@@ -31,6 +32,9 @@ pub(crate) fn run(input: &[u8]) {
         if version == 3 {
             (file[META_SINCE_AT], file[HAS_COMMITS_AT]) = (128, 1);
         }
+        if version == 4 {
+            file[FORMAT_4_SINCE_AT] = 128;
+        }
         seal_checkpoint(&mut file);
         let (path, log) = (dir.path().join(NAMES[2]), ShardLog::new());
         fs::write(&path, &file).expect("the file can be written");
@@ -44,7 +48,12 @@ pub(crate) fn run(input: &[u8]) {
     assert!(second.is_some() && third.is_some() || !input.is_empty(), "the runs are not reached");
     let has_removal = third.as_ref().is_some_and(|log| log.removal("b").is_some());
     assert!(has_removal || input != include_bytes!("../corpus/tombstones/removals"), "no removal is reached");
-    for (format, log) in [(2, second), (3, third)] {
+    let fourth = load(4);
+    assert!(
+        fourth.is_some() || input != include_bytes!("../corpus/tombstones/receipts"),
+        "no receipt is reached"
+    );
+    for (format, log) in [(2, second), (3, third), (4, fourth)] {
         let Some(log) = log else { continue };
         assert_eq!(log.format(), format);
         check_state(&log.into());

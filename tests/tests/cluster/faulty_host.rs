@@ -49,7 +49,9 @@ async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     }
 
     hosts[0].fail_one_flush();
-    let unknown = client.append(&shard, "not flushed".into()).await.unwrap_err();
+    // A client would wait for the next RW.
+    let (rw, head) = (cluster.rw.connect().await, Some(Default::default()));
+    let unknown = rw.compare_and_set(&shard, head, "not flushed".into(), PATIENCE).await.unwrap_err();
     assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
     assert_eq!(cluster.rw.exited().await.code(), EXIT_DISK_FAILED);
     for ro in &cluster.ros {

@@ -2,6 +2,7 @@
 
 mod connections;
 mod faults;
+mod keys;
 mod operations;
 mod streams;
 pub(crate) mod support;

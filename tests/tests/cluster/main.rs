@@ -27,6 +27,7 @@
 
 mod ablations;
 mod append_once;
+mod request_ids;
 mod archive;
 mod atomic_histories;
 mod automatic_failover;

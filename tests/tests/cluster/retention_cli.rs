@@ -113,7 +113,8 @@ async fn invalid_arguments_and_log_format_2_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_exit_code_is_that_of_the_write() {
-    let cluster = Cluster::start(&[], &[]).await;
+    // From log format 4 on, the command would resend a lost write until its deadline.
+    let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
     let rw = cluster.rw.address();
     for args in ["retention set a --keep-all", "retention remove a"] {
         let lose_write = async |request| match request {

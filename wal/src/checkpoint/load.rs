@@ -11,7 +11,7 @@ use headwater_shard_log::{Cold, ColdRead, ColdStore, Removal, ShardLog, entries_
 
 use super::blocks::Blocks;
 use super::layout::{Opened, REMOVAL_HEADER, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, corrupt, word};
-use super::{Info, Metadata};
+use super::{Info, Metadata, receipts};
 use crate::bounded::Budget;
 use crate::error::{CheckpointFlaw, FileError, OpenError};
 use crate::layers::{LayerStore, Limits};
@@ -83,6 +83,10 @@ fn install_all(
     while !blocks.at_end() {
         let mut shard = match Item::read(&mut blocks, opened, budget, log.memory_bytes())? {
             Item::Shard(shard) => shard,
+            Item::Receipts(page) => {
+                page.install(log);
+                continue;
+            }
             Item::Removal(removal) => {
                 let name = previous.take().ok_or_else(|| blocks.malformed("a removal has no shard"))?;
                 log.install_removal(&name, removal);
@@ -159,6 +163,7 @@ enum Item {
     Shard(Shard),
     /// The latest removal from the previous shard.
     Removal(Removal),
+    Receipts(receipts::Page),
 }
 
 impl Item {
@@ -170,6 +175,9 @@ impl Item {
     ) -> Result<Item, OpenError> {
         budget.check(used, &opened.info.path)?;
         let header = Shard::read_header(blocks)?;
+        if header.head == receipts::MARK && opened.format.format_4_since.is_some() {
+            return receipts::Page::read(header, blocks, opened.info.from.lsn).map(Item::Receipts);
+        }
         let Some(since) = opened.format.meta_since.filter(|_| header.encode() == REMOVAL_HEADER) else {
             return Shard::read(header, blocks, opened, budget, used).map(Item::Shard);
         };

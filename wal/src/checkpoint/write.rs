@@ -16,7 +16,7 @@ use super::layout::{
     BLOCK_BYTES, CHECKSUM_BYTES, REMOVAL_HEADER, RUN_ENTRIES_MAX, RunHeader, encode_head, encode_trailer,
     file_bytes, file_name,
 };
-use super::{Info, Metadata};
+use super::{Info, Metadata, receipts};
 use crate::durable::{flush_all, flush_data};
 use crate::error::FileError;
 use crate::layers::LayerStore;
@@ -131,6 +131,7 @@ fn create(
     let run = Run { has_meta: format.meta_since.is_some(), ..Run::default() };
     let newest = format.meta_since.unwrap_or_default();
     let mut shards = ShardWriter { log, blocks, run, shards: 0, entries: 0, data_bytes: 0, newest };
+    receipts::write(log, metadata.from.lsn, |bytes| shards.blocks.put(bytes))?;
     shards.write_all()?;
     // Start over if the log has begun to use a later format or eviction since the header was written, because the
     // header must declare them. Each begins only once, so there are at most four restarts.

@@ -3,6 +3,7 @@
 //! [`Record`] and [`Kind`] are exhaustive, so they describe only format 1.
 
 use headwater_protocol::formats;
+use headwater_protocol::receipt::Receipt;
 use headwater_shard_log::{Change, RecordApplier, Step, Violation};
 
 use super::{Kind, Record, RecordInfo};
@@ -53,9 +54,23 @@ pub enum AnyRecord {
     Format,
     /// Starts log format 4, which includes format 3: all later epochs have ids (E6).
     Format4,
+    /// A receipt, and its write: a change, or a commit that may be empty (I1).
+    WithReceipt(Box<(Receipt, AnyRecord)>),
 }
 
 impl AnyRecord {
+    /// The record without its receipt.
+    #[inline]
+    pub fn plain(&self) -> &AnyRecord {
+        if let AnyRecord::WithReceipt(parts) = self { &parts.1 } else { self }
+    }
+
+    /// Drops the record's receipt.
+    #[inline]
+    pub fn into_plain(self) -> AnyRecord {
+        if let AnyRecord::WithReceipt(parts) = self { parts.1 } else { self }
+    }
+
     /// The oldest log format that has this record.
     pub fn format(&self) -> u32 {
         match self {
@@ -63,6 +78,7 @@ impl AnyRecord {
             AnyRecord::Commit(_) => formats::COMMITS,
             AnyRecord::Format => formats::ENTRY_META,
             AnyRecord::Format4 => formats::EPOCH_IDS,
+            AnyRecord::WithReceipt(_) => formats::RECEIPTS,
         }
     }
 
@@ -73,6 +89,7 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(change)) => applier.change(change).map(drop),
             AnyRecord::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
             AnyRecord::Commit(steps) => applier.commit(steps),
+            AnyRecord::WithReceipt(parts) => apply_with_receipt(*parts, applier),
             AnyRecord::Format | AnyRecord::Format4 => {
                 applier.start_format(self.format());
                 Ok(())
@@ -82,17 +99,36 @@ impl AnyRecord {
 
     /// The shards that it changes.
     pub(crate) fn shards(&self) -> impl Iterator<Item = &str> {
-        let (one, steps) = match self {
+        let (one, steps) = match self.plain() {
             AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
                 (Some(shard), &[][..])
             }
             AnyRecord::V1(Record::EpochStart(..) | Record::Close)
             | AnyRecord::Format
-            | AnyRecord::Format4 => (None, &[][..]),
+            | AnyRecord::Format4
+            | AnyRecord::WithReceipt(_) => (None, &[][..]),
             AnyRecord::Commit(steps) => (None, &steps[..]),
         };
         one.into_iter().chain(steps.iter().map(|step| &step.shard)).map(|shard| shard.as_str())
     }
+}
+
+#[inline(never)]
+fn apply_with_receipt(
+    (receipt, write): (Receipt, AnyRecord),
+    applier: RecordApplier<'_>,
+) -> Result<(), Violation> {
+    applier.receipt(receipt);
+    write.apply_with(applier)
+}
+
+/// Presents a write in the same way with and without a receipt, as the programs that read a log expect.
+pub(crate) fn without_receipt((mut info, record): (AnyRecordInfo, AnyRecord)) -> (AnyRecordInfo, AnyRecord) {
+    let record = record.into_plain();
+    if let AnyRecord::V1(Record::Change(change)) = &record {
+        info.kind = Some(if matches!(change, Change::Append { .. }) { Kind::Append } else { Kind::Truncate });
+    }
+    (info, record)
 }
 
 /// The position and header fields of a record of any format. Its `kind` is `None` after format 1.

@@ -14,10 +14,11 @@ use headwater_protocol::limits::{COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX};
 use headwater_protocol::{Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 
-const ADDING_BYTES: usize = 1 + 2 + 8 + 4;
-const REMOVING_BYTES: usize = 1 + 2 + 8 + 8;
+pub(super) const ADDING_BYTES: usize = 1 + 2 + 8 + 4;
+pub(super) const REMOVING_BYTES: usize = 1 + 2 + 8 + 8;
 
-/// An upper bound on the body of a commit that is within the protocol's limits.
+/// An upper bound on the body of a commit that is within the protocol's limits. It leaves room for a receipt, because
+/// the limit on a commit's size already counts 16 bytes per step.
 pub(super) const BYTES_MAX: usize = ENTRY_BYTES_MAX + COMMIT_OPERATIONS_MAX * REMOVING_BYTES;
 
 /// Each step with the name to write for it.
@@ -50,26 +51,34 @@ pub(super) fn encode(steps: &[Step], mut out: &mut [u8]) {
 }
 
 /// `None` if the bytes are not the encoding of at most [`COMMIT_OPERATIONS_MAX`] steps.
-pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Step>> {
-    let mut steps: Vec<Step> = Vec::new();
+pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Step>> {
+    decode_after(Vec::new(), bytes)
+}
+
+/// Like [`decode`], for the bytes that follow `steps`.
+pub(super) fn decode_after(mut steps: Vec<Step>, mut bytes: &[u8]) -> Option<Vec<Step>> {
     while !bytes.is_empty() && steps.len() < COMMIT_OPERATIONS_MAX {
-        let kind = StepKind::from_code(bytes.try_get_u8().ok()?)?;
-        let previous = steps.last().map(|step| &step.shard);
-        let shard = match usize::from(bytes.try_get_u16_le().ok()?) {
-            0 => previous?.clone(),
-            length => ShardName::from_bytes(bytes.split_off(..length)?)
-                .ok()
-                .filter(|name| Some(name) != previous)?,
-        };
-        let first = seqno(&mut bytes)?;
-        steps.push(if kind.adds() {
-            let length = bytes.try_get_u32_le().ok()? as usize;
-            Step::adding(kind, shard, first, Bytes::copy_from_slice(bytes.split_off(..length)?))
-        } else {
-            Step::removing(kind, shard, first, seqno(&mut bytes).filter(|last| *last >= first)?)
-        });
+        steps.push(step(&mut bytes, steps.last().map(|step| &step.shard))?);
     }
     bytes.is_empty().then_some(steps)
+}
+
+#[inline]
+pub(super) fn step(bytes: &mut &[u8], previous: Option<&ShardName>) -> Option<Step> {
+    let kind = StepKind::from_code(bytes.try_get_u8().ok()?)?;
+    let shard = match usize::from(bytes.try_get_u16_le().ok()?) {
+        0 => previous?.clone(),
+        length => {
+            ShardName::from_bytes(bytes.split_off(..length)?).ok().filter(|name| Some(name) != previous)?
+        }
+    };
+    let first = seqno(bytes)?;
+    Some(if kind.adds() {
+        let length = bytes.try_get_u32_le().ok()? as usize;
+        Step::adding(kind, shard, first, Bytes::copy_from_slice(bytes.split_off(..length)?))
+    } else {
+        Step::removing(kind, shard, first, seqno(bytes).filter(|last| *last >= first)?)
+    })
 }
 
 fn seqno(bytes: &mut &[u8]) -> Option<Seqno> {

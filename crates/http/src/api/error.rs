@@ -37,7 +37,7 @@ struct Details {
     outcome_unknown: bool,
     /// Whether the same request is safe to send again, and may then succeed.
     retryable: bool,
-    /// `shard-deleted`, `memory-quota` or `upgrade-needed`.
+    /// `shard-deleted`, `memory-quota`, `upgrade-needed` or `request-id-reused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// The shard's head, or its last head if it is deleted.
@@ -59,7 +59,7 @@ struct Details {
 impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, message: impl ToString) -> ApiError {
         let message = message.to_string().chars().take(MESSAGE_CHARS_MAX).collect();
-        // P3: each flag belongs to exactly one status.
+        // P3: each flag belongs to one status, but see `of_request`.
         let (outcome_unknown, retryable) =
             (status == StatusCode::GATEWAY_TIMEOUT, status == StatusCode::SERVICE_UNAVAILABLE);
         ApiError {
@@ -124,6 +124,11 @@ impl ApiError {
         Error::Unknown("the write had an unexpected result".into()).into()
     }
 
+    /// P3: a proxy may have resent a write that has a key, and a node that is unavailable cannot look the key up.
+    pub(crate) fn of_request(self, has_key: bool) -> ApiError {
+        self.with(|error| error.outcome_unknown |= has_key && error.retryable)
+    }
+
     /// Adds the LSN that the error reflects.
     pub(super) fn at(self, lsn: Lsn) -> ApiError {
         self.with(|error| error.lsn = Some(lsn.get()))
@@ -153,6 +158,7 @@ impl From<ClientError> for ApiError {
         let status = match &cause {
             _ if cause.is_shard_deleted() || cause.is_history_changed() => StatusCode::GONE,
             _ if cause.is_memory_quota() => StatusCode::INSUFFICIENT_STORAGE,
+            _ if cause.is_request_id_reused() => StatusCode::UNPROCESSABLE_ENTITY,
             _ if cause.is_upgrade_needed() => StatusCode::CONFLICT,
             Refused(Error::InvalidArgument(_)) | ClientError::InvalidArgument(_) => StatusCode::BAD_REQUEST,
             Refused(Error::Denied(_)) => StatusCode::FORBIDDEN,

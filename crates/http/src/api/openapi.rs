@@ -9,12 +9,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::ApiError;
+use super::idempotency::IDEMPOTENCY_KEY;
 use super::input::Input;
 use super::output::{JSON, Output};
 use super::query::Common;
 use super::route::{Kind, Route, SHARD};
 
-const ERRORS: [(&str, &str); 12] = [
+const ERRORS: [(&str, &str); 13] = [
     ("400", "The request is invalid."),
     ("401", "The credentials are missing or wrong."),
     ("403", "The user lacks permission, or the request came from a foreign web page."),
@@ -24,7 +25,8 @@ const ERRORS: [(&str, &str); 12] = [
     ("410", "The shard was deleted, or the entries were removed or lost."),
     ("412", "A condition does not hold."),
     ("413", "The body is too large."),
-    ("503", "The node cannot serve the request now. It had no effect, and is safe to repeat."),
+    ("422", "The Idempotency-Key was used for another write."),
+    ("503", "The node cannot serve the request now. This attempt had no effect, and is safe to repeat."),
     ("504", "The outcome is unknown: the write may have committed, or still may."),
     ("507", "The disk or the memory is full."),
 ];
@@ -99,7 +101,9 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
     if let Some(stream) = responses["200"]["content"].get_mut("text/event-stream") {
         stream["schema"] = event(stream["x-message"].clone(), schemas);
     }
-    for (status, _) in ERRORS.iter().filter(|(status, _)| *status != "504" || route.kind == Kind::Write) {
+    for (status, _) in
+        ERRORS.iter().filter(|(status, _)| !matches!(*status, "422" | "504") || route.kind == Kind::Write)
+    {
         responses[status] = json!({ "$ref": format!("#/components/responses/{status}") });
     }
     let mut operation = json!({
@@ -135,6 +139,8 @@ fn header(name: &HeaderName, kind: Kind) -> Value {
         json!({ "type": "string", "enum": ["*"] })
     } else if name == IF_MATCH || name == IF_NONE_MATCH {
         json!({ "type": "string", "pattern": format!(r"^(\*|{TAG}(, ?{TAG})*)$") })
+    } else if name == IDEMPOTENCY_KEY {
+        json!({ "type": "string", "minLength": 1 })
     } else {
         json!({ "type": "string" })
     }

@@ -3,6 +3,7 @@
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName};
 use headwater_protocol::Seqno;
+use headwater_protocol::shard_write::Precondition;
 
 use super::{ApiError, Result};
 
@@ -39,36 +40,13 @@ impl Tags {
     }
 }
 
-/// What a write requires of its shard.
-pub(super) enum Precondition {
-    Head(Tags),
-    /// The shard has no head.
-    Absent,
-}
-
-impl Precondition {
-    pub(super) fn of(headers: &HeaderMap) -> Result<Option<Precondition>> {
-        match (Tags::of(headers, &IF_MATCH)?, Tags::of(headers, &IF_NONE_MATCH)?) {
-            (tags, None) => Ok(tags.map(Precondition::Head)),
-            (None, Some(Tags::Any)) => Ok(Some(Precondition::Absent)),
-            _ => Err(ApiError::invalid("a write takes either If-Match or `If-None-Match: *`")),
-        }
-    }
-
-    /// `head` is `None` for a shard that is deleted or was never written.
-    pub(super) fn holds(&self, head: Option<Seqno>) -> bool {
-        match self {
-            Precondition::Head(tags) => head.is_some_and(|head| tags.contains(head)),
-            Precondition::Absent => head.is_none(),
-        }
-    }
-
-    /// A head for which it holds.
-    pub(super) fn example(&self) -> Option<Seqno> {
-        match self {
-            Precondition::Head(Tags::Any) => Some(Seqno::ZERO),
-            Precondition::Head(Tags::Listed(seqnos)) => seqnos.first().copied(),
-            Precondition::Absent => None,
-        }
-    }
+/// What a write with these headers requires of its shard.
+pub(super) fn of_write(headers: &HeaderMap) -> Result<Option<Precondition>> {
+    Ok(Some(match (Tags::of(headers, &IF_MATCH)?, Tags::of(headers, &IF_NONE_MATCH)?) {
+        (None, None) => return Ok(None),
+        (Some(Tags::Any), None) => Precondition::Exists,
+        (Some(Tags::Listed(heads)), None) => Precondition::HeadIn(heads),
+        (None, Some(Tags::Any)) => Precondition::Absent,
+        _ => return Err(ApiError::invalid("a write takes either If-Match or `If-None-Match: *`")),
+    }))
 }

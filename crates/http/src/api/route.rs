@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::call::Call;
+use super::idempotency::{IDEMPOTENCY_KEY, IdempotencyKey};
 use super::input::Input;
 use super::openapi::{self, Schemas};
 use super::output::{Encoder, Output};
@@ -77,7 +78,9 @@ impl Route {
                 let encoder = Encoder::new(caller.account.clone(), kind);
                 let (input, _charge) = I::read(body, &caller.account, api.options.entry_bytes_max).await?;
                 let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
+                let key = if kind == Kind::Write { IdempotencyKey::of(&headers)? } else { None };
                 let call = Call {
+                    key: key.clone(),
                     api: api.clone(),
                     caller,
                     headers,
@@ -87,10 +90,19 @@ impl Route {
                     timeout: common.timeout_ms.map_or(api.timeout, |ms| Duration::from_millis(ms.into())),
                     arrival: Instant::now(),
                 };
-                run(call, query, input).await?.respond(&encoder).await
+                let response = match run(call, query, input).await {
+                    Ok(output) => output.respond(&encoder).await,
+                    Err(error) => Err(error),
+                };
+                key.iter().fold(response, |response, key| key.annotate(response))
             })
         });
-        Route { method, path, kind, headers: Vec::new(), describe: openapi::operation::<Q, I, O>, handler }
+        let key = (
+            IDEMPOTENCY_KEY,
+            "A unique id for this write, of up to 255 ASCII characters. A repetition returns the first result.",
+        );
+        let headers = Vec::from_iter((kind == Kind::Write).then_some(key));
+        Route { method, path, kind, headers, describe: openapi::operation::<Q, I, O>, handler }
     }
 
     pub(super) fn header(mut self, header: (HeaderName, &'static str)) -> Route {

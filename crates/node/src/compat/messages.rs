@@ -43,14 +43,16 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             }
             Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode },
             Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
-            Write::Retention(_) => return Err(crate::service::unsupported()),
+            Write::Retention(_) | Write::Shard(_) | Write::Identified(_) => {
+                return Err(crate::service::unsupported());
+            }
             Write::Commit(commit) => return Ok(v2::Request::Commit { commit, mode }),
         },
         Operation::Watch { shard, from, .. } => Request::Watch { shard, from },
         Operation::WatchPrefix { prefix, .. } => {
             return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? });
         }
-        Operation::Feed { .. } => return Err(crate::service::unsupported()),
+        Operation::Feed { .. } | Operation::LogEnd => return Err(crate::service::unsupported()),
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
     }))

@@ -62,3 +62,24 @@ fn every_name_and_prefix_must_be_accessible() {
     wider.authorize(&user(Role::Reader, "a/")).unwrap();
     assert!(matches!(wider, Operation::WatchPrefix { prefix, .. } if prefix.parts() == ["a/"]));
 }
+
+#[test]
+fn i4_only_a_node_may_name_the_user_of_a_request_id() {
+    use headwater_protocol::request_id::{Attempt, RequestId};
+
+    let key = |id: RequestId, user: &str, role| {
+        let mut write = Write::Truncate { shard: name("a"), cut: Seqno::ZERO }.with_id(Attempt::first(id));
+        write.authorize(&Principal { name: user.into(), role, shards: String::new() }).ok()?;
+        let Write::Identified(write) = write else { unreachable!() };
+        write.key().map(|(_, key)| u128::from_le_bytes(key))
+    };
+    let chosen = |user: Option<&str>| RequestId::Chosen { text: "k".into(), user: user.map(String::from) };
+    // Receipts store it, so it must never change.
+    let anns = Some(0x24f83c3945b83c765c89887da076155a);
+    assert_eq!(key(chosen(None), "ann", Role::Writer), anns);
+    assert_eq!(key(chosen(Some("ann")), "node", Role::Admin), anns);
+    assert_eq!(key(chosen(Some("ann")), "bob", Role::Writer), None);
+    for id in [chosen(None), RequestId::Generated(1)] {
+        assert_ne!(key(id.clone(), "ann", Role::Writer), key(id, "bob", Role::Writer));
+    }
+}

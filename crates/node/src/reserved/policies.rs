@@ -23,7 +23,7 @@ pub struct PolicyChange {
     /// The new policy. A removal uses only its prefix.
     pub(crate) policy: RetentionPolicy,
     /// Whether the prefix is left without a policy.
-    is_removal: bool,
+    pub(crate) is_removal: bool,
 }
 
 impl PolicyChange {

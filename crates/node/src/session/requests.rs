@@ -214,7 +214,8 @@ impl<S: Service> Session<S> {
     /// Charges a decoded commit until the RW has accepted or rejected it. Then the memory quota covers it.
     #[inline]
     fn charge_commit(&self, operation: &Operation) -> Result<Option<BufferCharge>, Error> {
-        let Operation::Write(Write::Commit(commit), _) = operation else { return Ok(None) };
+        let Operation::Write(write, _) = operation else { return Ok(None) };
+        let Write::Commit(commit) = write.plain() else { return Ok(None) };
         let mut charge = self.account.charge();
         charge.raise_to(((commit.conditions.len() + commit.operations.len()) * COMMIT_ITEM_BYTES) as u64)?;
         Ok(Some(charge))
@@ -374,8 +375,10 @@ fn pending_bytes(operation: &Operation, frame_bytes: usize) -> usize {
             Operation::Read(Read::Heads { shards, .. } | Read::HeadsWithMeta { shards, .. }, _) => {
                 frame_bytes + 48 * shards.len()
             }
-            Operation::Write(Write::Commit(commit), _) => 16 * commit.operations.len(),
-            Operation::Write(..) => 0,
+            Operation::Write(write, _) => match write.plain() {
+                Write::Commit(commit) => 16 * commit.operations.len(),
+                _ => 0,
+            },
             _ => frame_bytes,
         }
 }

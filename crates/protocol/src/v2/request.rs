@@ -8,8 +8,10 @@ use crate::frame::put_frame_start;
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
+use crate::request_id::Attempt;
 use crate::response::count;
 use crate::retention::RetentionPolicy;
+use crate::shard_write::ShardWrite;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
 use crate::{CommitMode, Consistency, Malformed, ShardName};
 
@@ -114,6 +116,20 @@ pub enum Request {
         /// The consistency level.
         consistency: Consistency,
     },
+    /// A write to one shard. The response is a version 1 `Committed` or `Truncated`, or a commit's conflict. It needs
+    /// [version 4](super::IDS_VERSION).
+    WriteShard {
+        /// The write.
+        write: ShardWrite,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// A write with a request id. Its response may be a [`Response::Recorded`](super::Response::Recorded). It needs
+    /// [version 4](super::IDS_VERSION), and cannot be nested.
+    WithId(Box<(Attempt, Request)>),
+    /// The end of the RW's log, for [`Attempt::since`]. The response is that of a commit without effects. It needs
+    /// [version 4](super::IDS_VERSION).
+    LogEnd,
 }
 
 const COMMIT: u8 = 11;
@@ -125,6 +141,9 @@ const FEED: u8 = 16;
 const SET_RETENTION: u8 = 17;
 const REMOVE_RETENTION: u8 = 18;
 const RETENTION: u8 = 19;
+const WRITE_SHARD: u8 = 20;
+const WITH_ID: u8 = 21;
+const LOG_END: u8 = 22;
 
 impl From<v1::Request> for Request {
     fn from(request: v1::Request) -> Request {
@@ -140,7 +159,7 @@ impl RequestFrame {
 
     /// Whether frames of this kind are newer than version 1.
     pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=RETENTION)
+        matches!(kind, COMMIT..=LOG_END)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
@@ -161,6 +180,16 @@ impl RequestFrame {
             Request::WithMeta(request) => {
                 RequestFrame { id, deadline_ms, request: *request }.encode(out);
                 out[start + 4] |= WITH_META;
+            }
+            Request::WithId(parts) => {
+                let (attempt, request) = *parts;
+                return RequestFrame { id, deadline_ms, request }.encode_with_id(&attempt, out);
+            }
+            Request::LogEnd => begin(out, LOG_END),
+            Request::WriteShard { write, mode } => {
+                begin(out, WRITE_SHARD);
+                put_commit_mode(out, mode);
+                write.put(out);
             }
             Request::Commit { commit, mode } => {
                 begin(out, COMMIT);
@@ -218,8 +247,41 @@ impl RequestFrame {
                 put_text(out, &prefix);
             }
         }
-        let length = count(out.len() - start - 4);
-        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+        set_length(out, start);
+    }
+
+    /// Encodes the request as a [`Request::WithId`] of it.
+    pub fn encode_with_id(self, attempt: &Attempt, out: &mut BytesMut) {
+        let start = out.len();
+        self.encode(out);
+        let (kind, body_end) = (std::mem::replace(&mut out[start + 4], WITH_ID), out.len());
+        attempt.put(out);
+        out.put_u32_le(count(out.len() - body_end));
+        out.put_u8(kind);
+        set_length(out, start);
+    }
+
+    /// Whether a frame can have long lists, which take far longer to decode than one entry of their size.
+    pub fn has_lists(kind: u8, body: &[u8]) -> bool {
+        let kind =
+            body.last().filter(|_| kind == WITH_ID).map_or(RequestFrame::plain_kind(kind), |kind| *kind);
+        matches!(kind, COMMIT..=RETENTION)
+    }
+
+    #[inline(never)]
+    fn decode_with_id(id: u64, mut body: Bytes) -> Result<RequestFrame, Malformed> {
+        let &[length @ .., kind] = body.last_chunk::<5>().ok_or_else(|| Malformed::Short(5 - body.len()))?;
+        if kind == WITH_ID {
+            return Err(Malformed::Unknown { what: "request with an id", code: kind.into() });
+        }
+        body.truncate(body.len() - 5);
+        let length = u32::from_le_bytes(length) as usize;
+        let at = body.len().checked_sub(length).ok_or_else(|| Malformed::Short(length - body.len()))?;
+        let mut f = Fields(body.split_off(at));
+        let attempt = Attempt::take(&mut f)?;
+        f.end()?;
+        let plain = RequestFrame::decode(kind, id, body)?;
+        Ok(RequestFrame { request: Request::WithId(Box::new((attempt, plain.request))), ..plain })
     }
 
     /// Reads the frame of that kind, id and body (see [`frame::split`](crate::frame::split)).
@@ -234,6 +296,9 @@ impl RequestFrame {
         if !RequestFrame::is_new(kind) {
             let v1::RequestFrame { id, deadline_ms, request } = v1::RequestFrame::decode(kind, id, body)?;
             return Ok(RequestFrame { id, deadline_ms, request: Request::V1(request) });
+        }
+        if kind == WITH_ID {
+            return RequestFrame::decode_with_id(id, body);
         }
         let mut f = Fields(body);
         let deadline_ms = f.u32()?;
@@ -272,11 +337,21 @@ impl RequestFrame {
             },
             REMOVE_RETENTION => Request::RemoveRetention { mode: commit_mode(&mut f)?, prefix: f.text()? },
             RETENTION => Request::Retention { consistency: consistency(&mut f)? },
+            WRITE_SHARD => {
+                Request::WriteShard { mode: commit_mode(&mut f)?, write: ShardWrite::take(&mut f)? }
+            }
+            LOG_END => Request::LogEnd,
             _ => Request::WatchPrefix { prefix: f.text()? },
         };
         f.end()?;
         Ok(RequestFrame { id, deadline_ms, request })
     }
+}
+
+/// Completes the frame that begins at `start` and ends with `out`.
+fn set_length(out: &mut BytesMut, start: usize) {
+    let length = count(out.len() - start - 4);
+    out[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
 /// Reads a counted list. If it has more than `max` items, reads `max + 1` and discards the rest of the frame.

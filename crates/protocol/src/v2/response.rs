@@ -61,6 +61,27 @@ pub enum Response {
         /// The state that they come from.
         reflects: Reflects,
     },
+    /// The result of a write with a request id, if it holds for all attempts with that id, even as an error (I2).
+    Recorded {
+        /// Whether it is the result of an earlier attempt.
+        repeated: bool,
+        /// A plain response.
+        response: Box<Response>,
+    },
+}
+
+/// Precedes the plain response of a [`Response::Recorded`].
+#[derive(Clone, Copy)]
+struct RecordedEnvelope {
+    id: u64,
+    repeated: bool,
+}
+
+impl Envelope for RecordedEnvelope {
+    fn put(self, out: &mut BytesMut, kind: u8, body_bytes: usize) {
+        self.id.put(out, RECORDED, 2 + body_bytes);
+        out.put_slice(&[self.repeated.into(), kind]);
+    }
 }
 
 const COMMITTED: u8 = 139;
@@ -71,6 +92,7 @@ const CHANGED: u8 = 143;
 pub(super) const WITH_META: u8 = 144;
 const FEED: u8 = 145;
 const RETENTION: u8 = 146;
+const RECORDED: u8 = 147;
 
 // The states of an encoded shard.
 const UNWRITTEN: u8 = 0;
@@ -103,6 +125,9 @@ impl Response {
     pub fn encode(&self, id: u64, out: &mut Outgoing) {
         match self {
             Response::WithMeta(response, metas) => response.encode_in(MetaEnvelope { id, metas }, out),
+            Response::Recorded { repeated, response } => {
+                response.encode_in(RecordedEnvelope { id, repeated: *repeated }, out)
+            }
             plain => plain.encode_in(id, out),
         }
     }
@@ -110,7 +135,9 @@ impl Response {
     fn encode_in(&self, envelope: impl Envelope, out: &mut Outgoing) {
         match self {
             Response::V1(response) => response.encode_in(envelope, out),
-            Response::WithMeta(response, _) => response.encode_in(envelope, out),
+            Response::WithMeta(response, _) | Response::Recorded { response, .. } => {
+                response.encode_in(envelope, out)
+            }
             Response::Feed { gap, batch } => {
                 feed::put_batch(out, gap.as_ref(), batch, |out, bytes| out.frame(FEED, envelope, bytes));
             }
@@ -127,14 +154,7 @@ impl Response {
                 let buffer = out.buffer();
                 buffer.put_u64_le(lsn.get());
                 buffer.put_u32_le(count(effects.len()));
-                for effect in effects {
-                    let (code, number) = match effect {
-                        Effect::Appended(seqno) => (1, seqno.get()),
-                        Effect::Removed(entries) => (2, *entries),
-                    };
-                    buffer.put_u8(code);
-                    buffer.put_u64_le(number);
-                }
+                effects.iter().for_each(|effect| put_effect(buffer, *effect));
             }
             Response::Commit(Outcome::Conflict { condition, head, deleted, lsn }) => {
                 out.frame(CONFLICT, envelope, 4 + 8 + 1 + 8);
@@ -167,7 +187,7 @@ impl Response {
 
     /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
     pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
-        if !matches!(kind, COMMITTED..=RETENTION) {
+        if !matches!(kind, COMMITTED..=RECORDED) {
             return v1::Response::decode(kind, body).map(Response::V1);
         }
         let mut f = Fields(body);
@@ -180,6 +200,16 @@ impl Response {
                 lsn: f.lsn()?,
             }),
             WITH_META => return meta::decode(f),
+            RECORDED => {
+                return match (f.flag()?, f.u8()?) {
+                    (_, kind @ (RECORDED | WITH_META)) => {
+                        Err(Malformed::Unknown { what: "recorded response", code: kind.into() })
+                    }
+                    (repeated, kind) => {
+                        Ok(Response::Recorded { repeated, response: Response::decode(kind, f.0)?.into() })
+                    }
+                };
+            }
             FEED => Response::Feed {
                 gap: f.flag()?.then(|| feed::gap(&mut f)).transpose()?,
                 batch: feed::batch(&mut f)?.into(),
@@ -200,7 +230,16 @@ impl Response {
     }
 }
 
-fn effect(f: &mut Fields) -> Result<Effect, Malformed> {
+pub(crate) fn put_effect(out: &mut impl BufMut, effect: Effect) {
+    let (code, number) = match effect {
+        Effect::Appended(seqno) => (1, seqno.get()),
+        Effect::Removed(entries) => (2, entries),
+    };
+    out.put_u8(code);
+    out.put_u64_le(number);
+}
+
+pub(crate) fn effect(f: &mut Fields) -> Result<Effect, Malformed> {
     match f.u8()? {
         1 => Ok(Effect::Appended(f.seqno()?)),
         2 => Ok(Effect::Removed(f.u64()?)),

@@ -244,7 +244,7 @@ fn two_sides_talk_in_the_newest_version_that_both_speak() {
 /// The bytes themselves: a change of them is a change of the protocol's version.
 #[test]
 fn the_bytes_on_the_wire_stay_what_they_are() {
-    assert_eq!(opening(CLIENT), *b"HDWTRCLI\x03\0\x01\0\0\0\0\0");
+    assert_eq!(opening(CLIENT), *b"HDWTRCLI\x04\0\x01\0\0\0\0\0");
     assert_eq!(OPENING_BYTES, 16);
     let request = RequestFrame {
         id: 0x0102,

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use headwater_protocol::receipt::Receipt;
 use headwater_protocol::{EntryMeta, Lsn, PackedMeta, formats};
+use parking_lot::MutexGuard;
 
 use super::{Applied, ShardLog};
-use crate::{Change, LogFormat, Violation};
+use crate::{Change, LogFormat, Receipts, Violation};
 
 /// The LSN of a format record that the log does not have.
 pub(super) const NEVER: u64 = u64::MAX;
@@ -28,6 +30,11 @@ impl ShardLog {
         // W11: the LSN decides. After a checkpoint in format 3, replay can still meet earlier records.
         let time_ms = time_ms.filter(|_| lsn.get() > self.meta_since.load(SeqCst));
         RecordApplier { log: self, lsn, time_ms, is_replay: false }
+    }
+
+    /// Locks the receipts of the applied records. Take no other lock meanwhile.
+    pub fn receipts(&self) -> MutexGuard<'_, Receipts> {
+        self.receipts.lock()
     }
 
     /// The features that the log has used. Each is set before its first effect becomes visible.
@@ -60,6 +67,11 @@ impl RecordApplier<'_> {
             return Ok(None);
         }
         self.log.apply_change(change, self.lsn, self.meta(0)).map(Some)
+    }
+
+    /// Keeps the record's receipt.
+    pub fn receipt(self, receipt: Receipt) {
+        self.log.receipts().insert(receipt, self.lsn);
     }
 
     /// Starts log format 3: the entries of all later records keep their metadata.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
-use headwater_protocol::LastRecord;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
-use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, WithFormats};
+use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, RECEIPTS, WithFormats};
 use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, send};
+use headwater_protocol::{LastRecord, receipt};
 use headwater_security::Wire;
 use headwater_shard_log::copy;
 use tracing::info;
@@ -50,7 +50,7 @@ impl Attacher {
 
         match next_request(&mut stream, MESSAGE_BYTES_MAX)? {
             None => Ok(()),
-            Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, stream)?),
+            Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, format, stream)?),
             Some(Request::Link(ToRw::Probe { transport })) => self.probe(stream, transport),
             Some(Request::Link(ToRw::Attach(attach)))
                 if self.precedes_unreadable(&attach.stand.applied, format) =>
@@ -73,13 +73,14 @@ impl Attacher {
         }
     }
 
-    /// Whether a replica that reads `format` would reject a record after `applied`: the start of format 4, or of an
-    /// epoch with an id. It can read all others, so it keeps working if it copies the state after each such record.
+    /// Whether a replica that reads `format` would reject a record after `applied`: the start of format 4 or of an
+    /// epoch with an id, or a receipt with too many steps. It can read all others, so it keeps working if it copies the
+    /// state after each such record.
     fn precedes_unreadable(&self, applied: &LastRecord, format: u32) -> bool {
         let has_id = self.welcome.epoch().is_some_and(|epoch| epoch.id().is_some());
         let last =
             if has_id { Some(self.wal.recovered()) } else { self.committer.log.features().format_4_since };
-        format < EPOCH_IDS && Some(applied.lsn) < last
+        format < EPOCH_IDS && Some(applied.lsn) < last.max(Some(self.committer.writer.last_oversized()))
     }
 
     /// The reason to refuse an embedded replica, if any. Temporary refusals use `Stopping`, so that it retries.
@@ -104,13 +105,18 @@ impl Attacher {
     }
 
     /// Sends the selected shards from memory.
-    fn send_copy(&self, hello: &Hello, selection: &Selection, stream: Stream) -> io::Result<()> {
+    fn send_copy(&self, hello: &Hello, selection: &Selection, format: u32, stream: Stream) -> io::Result<()> {
         let (committer, mut out) = (&self.committer, BufWriter::with_capacity(64 << 10, stream));
         let from = committer.last();
         info!(target: LOG_TARGET, replica = %hello.name, from = %from.lsn, "sending a copy of the state");
         committer.replicas.embedded.retain(hello.node, Some(from.lsn));
         send(&mut out, &from)
             .and_then(|()| {
+                // An older replica applies each receipt to this tombstone: see `record/receipt.rs` in `wal`.
+                let has_receipts = committer.log.format() >= RECEIPTS;
+                if has_receipts && format < RECEIPTS && selection.includes(receipt::SHARD) {
+                    copy::write_tombstone(receipt::SHARD, from.lsn, &mut out)?;
+                }
                 copy::write(&committer.log, selection, &mut out, || committer.published_after_batch())
             })
             .and_then(|()| out.flush())

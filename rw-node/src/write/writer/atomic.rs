@@ -2,13 +2,12 @@
 
 use headwater_node::Reply;
 use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
+use headwater_protocol::receipt::WriteResult;
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_wal::Prepared;
 
 use super::plan::{Plan, plan};
 use super::quota::commit_memory;
-use super::{Decided, PrefixChecks, State, Tentative, Write, Writer};
-use crate::write::condition::CommitCondition;
+use super::{Decided, PrefixChecks, State, Submission, Tentative, Writer};
 
 impl Writer {
     /// Checks a commit's limits, and starts to check its prefix conditions.
@@ -22,27 +21,28 @@ impl Writer {
         &self,
         commit: Commit,
         prefixes: PrefixChecks,
-        condition: CommitCondition,
+        submission: impl Into<Submission>,
     ) -> Decided {
-        self.decide(commit, prefixes, condition).unwrap_or_else(Decided::refused)
+        let (submission, added) = (submission.into(), commit_memory(&commit));
+        self.memory.allocated(commit.bytes());
+        self.once(submission, |state| {
+            self.decide(state, commit, prefixes, added, submission).unwrap_or_else(Decided::refused)
+        })
     }
 
     /// Returns `Err` only for failures that depend on no shard's state, so their reply waits for no commit.
     fn decide(
         &self,
+        state: &mut State,
         commit: Commit,
         prefixes: PrefixChecks,
-        condition: CommitCondition,
+        added: u64,
+        submission: Submission,
     ) -> Result<Decided, Error> {
-        let added = commit_memory(&commit);
-        let mut state = self.state.lock();
-        if state.refuses {
-            return Err(Error::NotWritable { rw: String::new() });
-        }
         let stored = self.log.memory_bytes();
         if state.must_defer(stored, added, self) {
-            return Ok(Decided::deferred(added, |writer, condition| {
-                writer.commit(commit, prefixes, condition)
+            return Ok(Decided::deferred(added, move |writer, condition| {
+                writer.commit(commit, prefixes, Submission { condition, ..submission })
             }));
         }
         let Commit { conditions, operations, .. } = commit;
@@ -67,7 +67,7 @@ impl Writer {
                     )));
                 }
                 Condition::PrefixUnchanged { .. } => {
-                    let violation = prefixes.violation(index, &state);
+                    let violation = prefixes.violation(index, state);
                     (violation.is_none(), None, violation.unwrap_or_default())
                 }
                 _ => return Err(Error::InvalidArgument("this node does not support the condition".into())),
@@ -80,42 +80,44 @@ impl Writer {
                 return Ok(Decided::observed(Reply::Commit(conflict), lsn));
             }
         }
-        let (decided, log_bytes) =
-            self.append_operations(&mut state, operations, after, stored, condition)?;
-        drop(state);
-        self.memory.allocated(log_bytes as usize);
-        Ok(decided)
+        Ok(self.append_operations(state, operations, after, stored, submission, true))
     }
 
-    /// Appends the one record of `operations`, and returns its size too. The decision so far depends on the log up to
-    /// `after`.
+    /// Appends the one record of `operations`. The decision so far depends on the log up to `after`.
     pub(super) fn append_operations(
         &self,
         state: &mut State,
         operations: Vec<Operation>,
         mut after: Lsn,
         stored: u64,
-        condition: CommitCondition,
-    ) -> Result<(Decided, u64), Error> {
+        submission: Submission,
+        reports_effects: bool,
+    ) -> Decided {
         let read =
             |shard: &ShardName| state.interval(&self.log, shard).inspect(|read| after = after.max(read.lsn));
         let Plan { steps, effects, shards } = match plan(operations, read) {
             Ok(plan) => plan,
-            Err(error) => return Ok((Decided::observed(error, after), 0)),
+            Err(error) => return Decided::observed(error, after),
         };
-        // Format 1 is used wherever it suffices, so that those commits work before every member is upgraded.
-        let single =
-            if let [step] = steps.as_slice() { step.to_change().zip(Some(step.first)) } else { None };
-        let (record, write) = match single {
-            Some((change, lo)) => (Prepared::new(&change), Write::One(change, lo)),
-            None if steps.is_empty() => {
-                let reply = Reply::Commit(Outcome::Committed { lsn: after, effects });
-                return Ok((Decided::observed(reply, after), 0));
+        let effects = if reports_effects { effects } else { Vec::new() };
+        if steps.is_empty() {
+            return Decided::observed(Reply::Commit(Outcome::Committed { lsn: after, effects }), after);
+        }
+        match state.append_steps(
+            steps,
+            None,
+            || WriteResult::Commit(effects[..].into()),
+            submission,
+            stored,
+            self,
+        ) {
+            Ok(lsn) => {
+                state
+                    .tentative
+                    .extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));
+                Decided::written(Reply::Commit(Outcome::Committed { lsn, effects }), lsn)
             }
-            None => (Prepared::commit(&steps), Write::Commit(steps)),
-        };
-        let lsn = state.append(write, &record, condition, stored, self)?;
-        state.tentative.extend(shards.into_iter().map(|(shard, after)| (shard, Tentative { lsn, ..after })));
-        Ok((Decided::written(Reply::Commit(Outcome::Committed { lsn, effects }), lsn), record.log_bytes()))
+            Err(error) => Decided::refused(error),
+        }
     }
 }

@@ -3,7 +3,6 @@
 use headwater_node::Reply;
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::formats::EPOCH_IDS;
-use headwater_wal::Prepared;
 
 use super::{Decided, Write, Writer};
 use crate::write::condition::CommitCondition;
@@ -19,7 +18,7 @@ impl Writer {
         if let Some(lsn) = if format >= EPOCH_IDS { state.format_4_since } else { state.meta_since } {
             return Decided::observed(committed(lsn), lsn);
         }
-        let record = Prepared::start_of_format(format);
+        let record = Write::Format(format).encode();
         match state.append(Write::Format(format), &record, condition, self.log.memory_bytes(), self) {
             Ok(lsn) => {
                 state.meta_since.get_or_insert(lsn);

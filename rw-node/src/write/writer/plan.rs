@@ -48,10 +48,7 @@ pub(super) fn plan(
             plan.effects.push(Effect::Removed(0));
             continue;
         };
-        plan.effects.push(match step.kind.adds() {
-            true => Effect::Appended(step.first),
-            false => Effect::Removed(step.last.get() - step.first.get() + 1),
-        });
+        plan.effects.push(effect(&step));
         plan.shards.insert(shard, after(before, &step));
         plan.steps.push(step);
     }
@@ -66,7 +63,7 @@ fn misfit(index: usize, shard: &ShardName, why: &str) -> Error {
 }
 
 /// The step of one operation; none if it changes nothing.
-fn step(operation: Operation, before: Option<Tentative>) -> Result<Option<Step>, Error> {
+pub(super) fn step(operation: Operation, before: Option<Tentative>) -> Result<Option<Step>, Error> {
     let append =
         |shard: ShardName, seqno: Seqno, data: Bytes| Step::adding(StepKind::Append, shard, seqno, data);
     let invalid = |why: String| Err(Error::InvalidArgument(why));
@@ -110,8 +107,15 @@ fn step(operation: Operation, before: Option<Tentative>) -> Result<Option<Step>,
     }))
 }
 
+pub(super) fn effect(step: &Step) -> Effect {
+    match step.kind.adds() {
+        true => Effect::Appended(step.first),
+        false => Effect::Removed(step.last.get() - step.first.get() + 1),
+    }
+}
+
 /// A shard's state after a step that fits it.
-fn after(before: Option<Tentative>, step: &Step) -> Tentative {
+pub(super) fn after(before: Option<Tentative>, step: &Step) -> Tentative {
     let only_last = Tentative { lo: step.last, head: step.last, lsn: Lsn::ZERO, deleted: false };
     match (step.kind, before) {
         (StepKind::Append, Some(before)) => Tentative { head: step.last, ..before },

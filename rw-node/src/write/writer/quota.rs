@@ -41,8 +41,8 @@ impl Decided {
 
 /// An upper bound on the memory that an append adds.
 #[inline]
-pub(super) fn append_memory(shard: &ShardName, data: &[u8]) -> u64 {
-    entries_memory(1, data.len() as u64) + metas_memory(1) + shard_memory(shard)
+pub(super) fn append_memory(shard: &ShardName, data_bytes: usize) -> u64 {
+    entries_memory(1, data_bytes as u64) + metas_memory(1) + shard_memory(shard)
 }
 
 /// An upper bound on the memory that a commit adds.
@@ -53,7 +53,7 @@ pub(super) fn commit_memory(commit: &Commit) -> u64 {
             let shard = operation.shard();
             // Consecutive appends create their shard at most once.
             let counted = if previous.replace(shard) == Some(shard) { shard_memory(shard) } else { 0 };
-            memory += append_memory(shard, operation.data()) - counted;
+            memory += append_memory(shard, operation.data().len()) - counted;
         }
     }
     memory

@@ -8,7 +8,7 @@ use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
 use headwater_shard_log::Shard;
 use headwater_wal::now_ms;
 
-use super::{Basis, Decided, Writer};
+use super::{Basis, Decided, State, Submission, Writer};
 use crate::config::RING_ENTRIES_MIN;
 use crate::write::condition::CommitCondition;
 
@@ -20,15 +20,19 @@ const VERSION_OVERHEAD_BYTES: u64 = 128;
 
 impl Writer {
     /// Appends the policies after `change`. The reply is that of a commit, without effects if they are unchanged.
-    pub(crate) fn change_policies(&self, change: PolicyChange, condition: CommitCondition) -> Decided {
-        self.decide_policies(change, condition).unwrap_or_else(Decided::refused)
+    pub(crate) fn change_policies(&self, change: PolicyChange, submission: impl Into<Submission>) -> Decided {
+        let submission = submission.into();
+        self.once(submission, |state| {
+            self.decide_policies(state, change, submission).unwrap_or_else(Decided::refused)
+        })
     }
 
-    fn decide_policies(&self, change: PolicyChange, condition: CommitCondition) -> Result<Decided, Error> {
-        let mut state = self.state.lock();
-        if state.refuses {
-            return Ok(Decided::not_writable());
-        }
+    fn decide_policies(
+        &self,
+        state: &mut State,
+        change: PolicyChange,
+        submission: Submission,
+    ) -> Result<Decided, Error> {
         let (before, version) = state.policies.clone().unwrap_or_default();
         let mut policies =
             if state.policies.is_some() { Policies::decode(&before)? } else { Policies::default() };
@@ -37,7 +41,7 @@ impl Writer {
         }
         let is_changed = policies.apply(change)?;
         // If the mode waits for ROs, log even unchanged policies: the original change may have waited for fewer ROs.
-        if !is_changed && (state.policies.is_none() || condition.mode == CommitMode::Local) {
+        if !is_changed && (state.policies.is_none() || submission.condition.mode == CommitMode::Local) {
             let unchanged = Outcome::Committed { lsn: version, effects: Vec::new() };
             return Ok(Decided::observed(Reply::Commit(unchanged), version));
         }
@@ -67,16 +71,9 @@ impl Writer {
                 Commit::new().append(&shard, json.clone()).truncate(&shard, Seqno::new(cut).unwrap_or(now.lo))
             }
         };
-        let (mut decided, _) = self.append_operations(
-            &mut state,
-            commit.operations,
-            version,
-            self.log.memory_bytes(),
-            condition,
-        )?;
-        if let Reply::Commit(Outcome::Committed { effects, .. }) = &mut decided.reply {
-            effects.retain(|_| is_changed);
-        }
+        let stored = self.log.memory_bytes();
+        let decided =
+            self.append_operations(state, commit.operations, version, stored, submission, is_changed);
         if decided.basis == Basis::Record {
             state.policies = Some((json, decided.after));
             if is_changed {
@@ -108,7 +105,6 @@ impl Writer {
             let now = state.interval(&self.log, truncate.shard()).inspect(|now| after = after.max(now.lsn));
             now.is_some_and(|now| !now.deleted)
         });
-        self.append_operations(&mut state, truncates, after, self.log.memory_bytes(), condition)
-            .map_or_else(Decided::refused, |(decided, _)| decided)
+        self.append_operations(&mut state, truncates, after, self.log.memory_bytes(), condition.into(), true)
     }
 }

@@ -1,5 +1,6 @@
 mod commits;
 mod eviction;
+mod once;
 mod proof_cases;
 mod retention;
 

@@ -109,8 +109,10 @@ async fn commits_and_deletion() {
 async fn a_write_with_an_unknown_outcome() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let before = cluster.rw.status().await.positions.appended;
-    let args = "cas s --expected none text --commit flushed~1";
-    let write = Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), args));
+    // The command waits for the next RW until its deadline.
+    let args = "--json --deadline 20s cas s --expected none text --commit flushed~1";
+    let line = format!("headwater --nodes {} {args}", cluster.rw.address());
+    let write = Process::spawn(&mut crate::support::command(cluster.dir.path(), &line));
     cluster.rw.until("the write waits for an RO", |status| status.positions.appended > before).await;
     cluster.rw.kill();
     finish("cas, RW killed before the commit", write);

@@ -253,7 +253,8 @@ async fn a_member_of_release_be823bd_blocks_format_4_and_its_client_upgrades_onl
 
 #[tokio::test]
 async fn an_embedded_replica_of_release_be823bd_copies_the_state_instead_of_a_record_of_format_4() {
-    let mut cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
+    let flags = [("log-format-max", "3"), ("ring-bytes", "2MiB"), ("entry-bytes-max", "256KiB")];
+    let mut cluster = Cluster::start(&flags, &[]).await;
     let mut old = serde_json::to_value(ToRw::Hello(Hello::embedded(
         Uuid::max(),
         "old".into(),
@@ -280,6 +281,29 @@ async fn an_embedded_replica_of_release_be823bd_copies_the_state_instead_of_a_re
 
     cluster.rw.client(PATIENCE).await.upgrade_format().await.unwrap();
     assert_eq!(attach(&cluster.rw, &in_format_3)["refusal"], "too-far-back");
+    let in_format_4 = copy(&cluster.rw);
+    assert_eq!(attach(&cluster.rw, &in_format_4)["say"], "attached");
+
+    // It applies receipts to a tombstone, and rejects a record of more than 10,000 steps.
+    let mut peer = welcomed(&cluster.rw, &old);
+    peer.send(&serde_json::to_value(Selection::new(vec![String::new()], None)).unwrap());
+    peer.receive_any();
+    let (state, _) = headwater_shard_log::copy::read(&mut peer.stream, u64::MAX).unwrap();
+    assert!(state.tombstone(headwater_protocol::receipt::SHARD).is_some());
+    let shard = headwater_protocol::ShardName::new("s").unwrap();
+    let nodes = vec![cluster.rw.address().into()];
+    let client = headwater_client::Client::of(headwater_client::Options {
+        nodes,
+        deadline: PATIENCE,
+        ..Default::default()
+    });
+    for (steps, client, is_readable) in
+        [(9998, &client, true), (9999, &client, true), (9999, &client.with_request_id("id"), false)]
+    {
+        let commit = (0..steps).fold(Commit::new(), |commit, _| commit.append(&shard, ""));
+        let _ = client.commit(&commit).await.unwrap();
+        assert_eq!(attach(&cluster.rw, &in_format_4)["say"] == "attached", is_readable);
+    }
     let in_format_4 = copy(&cluster.rw);
     assert_eq!(attach(&cluster.rw, &in_format_4)["say"], "attached");
 

@@ -46,7 +46,7 @@ fn to_bytes(words: &[u64]) -> Vec<u8> {
 
 /// One of the two connections of a link, and the words that the node has written through it.
 pub(crate) struct Peer {
-    stream: TcpStream,
+    pub(crate) stream: TcpStream,
     memory: BTreeMap<u64, u64>,
 }
 

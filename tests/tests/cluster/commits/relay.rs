@@ -21,12 +21,19 @@ pub(crate) enum Fault {
     LoseResponse(Trigger),
     /// The request waits for [`Relay::release`], even if its client is gone.
     Hold(Trigger),
+    /// Like `Hold`, but the client's connection closes at once.
+    Strand(Trigger),
+    /// The node appears to support only protocol version 3.
+    Protocol3,
     /// The node appears to support only protocol version 1.
     OldProtocol,
 }
 
 pub(crate) fn is_write(request: &Request) -> bool {
-    matches!(request, Request::Commit { .. } | Request::V1(V1::CompareAndSet { .. }))
+    matches!(
+        request,
+        Request::Commit { .. } | Request::WriteShard { .. } | Request::V1(V1::CompareAndSet { .. })
+    )
 }
 
 #[derive(Default)]
@@ -65,7 +72,7 @@ impl Relay {
         Relay { address, progress, task }
     }
 
-    /// Waits until it holds the request.
+    /// Waits until it has received the request.
     pub(crate) async fn held(&self) {
         self.progress.held.notified().await;
     }
@@ -82,8 +89,10 @@ async fn relay(mut client: TcpStream, node: String, fault: Fault, progress: Arc<
     let mut node = TcpStream::connect(node).await?;
     let mut preamble = [0; OPENING_BYTES];
     client.read_exact(&mut preamble).await?;
-    if matches!(fault, Fault::OldProtocol) {
-        preamble[8] = 1;
+    match fault {
+        Fault::OldProtocol => preamble[8] = 1,
+        Fault::Protocol3 => preamble[8] = 3,
+        _ => {}
     }
     node.write_all(&preamble).await?;
     node.read_exact(&mut preamble).await?;
@@ -91,8 +100,9 @@ async fn relay(mut client: TcpStream, node: String, fault: Fault, progress: Arc<
     loop {
         let frame = read_frame(&mut client).await?;
         let request = RequestFrame::decode(frame[4], 0, frame[13..].to_vec().into()).unwrap().request;
+        let request = if let Request::WithId(parts) = request { parts.1 } else { request };
         let is_hit = match fault {
-            Fault::LoseResponse(trigger) | Fault::Hold(trigger) => {
+            Fault::LoseResponse(trigger) | Fault::Hold(trigger) | Fault::Strand(trigger) => {
                 trigger(&request) && !progress.is_triggered.swap(true, Ordering::Relaxed)
             }
             // As version 0.1.0 does.
@@ -101,17 +111,23 @@ async fn relay(mut client: TcpStream, node: String, fault: Fault, progress: Arc<
             {
                 return Ok(());
             }
-            Fault::OldProtocol => false,
+            Fault::Protocol3 if (20..64).contains(&frame[4]) => return Ok(()),
+            Fault::OldProtocol | Fault::Protocol3 => false,
         };
-        if is_hit && matches!(fault, Fault::Hold(_)) {
+        if is_hit {
             progress.held.notify_one();
+        }
+        if is_hit && matches!(fault, Fault::Strand(_)) {
+            client.shutdown().await?;
+        }
+        if is_hit && matches!(fault, Fault::Hold(_) | Fault::Strand(_)) {
             progress.released.notified().await;
         }
         node.write_all(&frame).await?;
         let response = read_frame(&mut node).await?;
         match fault {
             Fault::LoseResponse(_) if is_hit => return Ok(()),
-            Fault::Hold(_) if is_hit => progress.responded.notify_one(),
+            Fault::Hold(_) | Fault::Strand(_) if is_hit => progress.responded.notify_one(),
             _ => {}
         }
         client.write_all(&response).await?;

@@ -9,7 +9,8 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p3_an_unknown_outcome_differs_from_a_failure() {
-    let mut cluster = cluster(&[], 1).await;
+    // From log format 4 on, the RO would wait for the next RW to settle the write that is in flight.
+    let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
     let (mut rw, mut ro) = (Http::to(&cluster.rw).await, Http::to(&cluster.ros[0]).await);
     // There is no second RO, so these fall back to the default mode after their deadlines.
     for http in [&mut rw, &mut ro] {
@@ -115,23 +116,24 @@ async fn no_write_is_forwarded_to_another_cluster_at_the_advertised_address() {
     let mut ro = misconfigured.ro("ro", misconfigured.rw.address(), "tcp");
     ro.set(API[0].0, API[0].1).set(API[1].0, API[1].1).start().await;
     ro.attached().await;
-    for node in [&misconfigured.rw, &ro] {
+    // The RW forwards nothing.
+    for (node, status) in [(&misconfigured.rw, 200), (&ro, 503)] {
         let response =
             Http::to(node).await.call("POST /shards/a?producer=p&sequence=0&timeout_ms=1000", "x").await;
-        assert_eq!((response.status, other.rw.status().await.shards), (503, 0));
+        assert_eq!((response.status, other.rw.status().await.shards), (status, 0));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_requests_follow_a_failover() {
-    let cluster = cluster(&[("deadline", "10m")], 2).await;
+    let mut cluster = cluster(&[("deadline", "10m")], 2).await;
     let (client, mut waiting) = (cluster.client().await, Vec::new());
     for ro in &cluster.ros {
         let (mut read, write, once) = (Http::to(ro).await, Http::to(ro).await, Http::to(ro).await);
         let lsn = read.call("POST /shards/a?commit=flushed:2", "").await.ok()["lsn"].as_u64().unwrap();
         // Only the next epoch reaches this LSN.
         read.send(&format!("GET /shards/a?consistency=at-least:{}", lsn + 10_000), "").await;
-        waiting.push((ro.name(), read, write, once));
+        waiting.push((ro.name().to_owned(), read, write, once));
     }
     // There is no third RO, so the RW holds these writes.
     for (_, _, write, _) in &mut waiting {
@@ -143,10 +145,15 @@ async fn waiting_requests_follow_a_failover() {
     for (name, _, _, once) in &mut waiting {
         once.send(&format!("POST /shards/c?producer={name}&sequence=0"), "x").await;
     }
-    promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
+    promote(&client, &Promotion { force: true, to: Some("ro0".into()), ..Promotion::default() }).await;
+    let new_rw = cluster.ros[0].address().to_owned();
+    for _ in 0..2 {
+        cluster.add_ro_of(&new_rw, "tcp").await;
+    }
     for (_, read, write, once) in &mut waiting {
         once.receive().await.ok();
-        write.receive().await.error(504, "unknown");
+        write.receive().await.ok();
         read.receive().await.ok();
     }
+    assert_eq!(contents(&client, "b").await, ["x", "x"]);
 }

@@ -26,7 +26,7 @@ pub(super) async fn failover(page: &mut Page) {
         .until("only b has `two`, and has not applied it", |nodes| {
             let [b, c] =
                 ["b", "c"].map(|name| &nodes.iter().find(|node| node.name == name).unwrap().positions);
-            [c.received, b.applied, b.received] == [272, 272, 352].map(|lsn| Some(Lsn::new(lsn)))
+            [c.received, b.applied, b.received] == [352, 352, 512].map(|lsn| Some(Lsn::new(lsn)))
         })
         .await;
     page.run_until("three").await;

@@ -26,6 +26,8 @@ INEXPRESSIBLE = [
     "the producer needs a shard of its own",
     # `maxLength` counts characters, not bytes.
     "1024 bytes",
+    # The limits of a key apply without its quotes and the white space around it.
+    "one Idempotency-Key of",
     # The limit is a setting.
     "see entry_bytes_max",
     # The format `date-time` includes the years before 1970.
@@ -77,7 +79,7 @@ def has_timeout(case: Case, within: range, default: bool) -> bool:
 def remove_conflicts(case: Case) -> None:
     """Keeps the parameter under test from hiding behind the 400 for another."""
     tested = getattr(case.meta.phase.data, "parameter", None) if case.meta else None
-    unwanted = {"last-event-id", "after" if case.path == "/v1/feed" else None} - {tested}
+    unwanted = {"last-event-id", "idempotency-key", "after" if case.path == "/v1/feed" else None} - {tested}
     for name, others in EXCLUDES.items():
         if name in case.query or name in case.headers:
             unwanted.update([name] if tested in others else others)

@@ -101,3 +101,16 @@ async fn a_stream_ends_when_its_user_loses_access() {
     assert_eq!(feeds[1].failure().await["code"], "denied");
     assert_eq!(feeds[2].failure().await["code"], "not-admitted");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn i4_a_key_belongs_to_its_user_on_every_node() {
+    let files = Files::new();
+    let users = ["ann", "bob"].map(|name| (name, files.add_user(name, "writer", "a/")));
+    let cluster = cluster(&files, &["tcp"]).await;
+    for node in cluster.nodes() {
+        for (seqno, (name, secret)) in users.iter().enumerate() {
+            let mut http = Http::to(node).await.user(name, secret);
+            assert_eq!(http.call("POST /shards/a/1 | Idempotency-Key: k", "x").await.ok()["seqno"], seqno);
+        }
+    }
+}

@@ -115,6 +115,7 @@ async fn relay(mut client: TcpStream, node: String, held: Held) -> io::Result<()
             let frame = read_frame(&mut from_client).await?;
             let id = u64::from_le_bytes(frame[5..13].try_into().unwrap());
             let request = RequestFrame::decode(frame[4], id, frame[13..].to_vec().into()).unwrap().request;
+            let request = if let Request::WithId(parts) = request { parts.1 } else { request };
             let (sender, action) = oneshot::channel();
             let _ = held.send((request, sender));
             match action.await.unwrap_or(Action::Disconnect) {

@@ -29,7 +29,9 @@ impl Writer {
             rest(pace.mul_f64(2.0 * self.context.rng.f64())).await;
             let plan = self.planner.next(&mut self.context.rng);
             let write = self.context.recorder.begin_write();
+            let resent = self.client.resent_writes();
             let (end, was_unknown) = self.settle(&plan).await?;
+            let was_unknown = was_unknown || self.client.resent_writes() > resent;
             self.context.recorder.end_write(write, What::Commit { commit: plan.commit, end, was_unknown });
         }
         Some(())

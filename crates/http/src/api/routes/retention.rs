@@ -90,20 +90,20 @@ pub(super) async fn set(
         (body.max_entries, body.max_bytes, body.max_age_ms);
     let policy = &policy;
     policy.check().map_err(ApiError::invalid)?;
-    let write = || Write::Retention(PolicyChange::set(policy.clone()).into());
+    let write = Write::Retention(PolicyChange::set(policy.clone()).into());
     let forward = |client: Client| async move { client.set_retention(policy).await };
-    let changed = call.write(write, Some(has_effect), forward).await?;
+    let changed = call.write(&write, has_effect, forward).await?;
     Ok(Json::small(Changed { changed }))
 }
 
 pub(super) async fn remove(call: Call, query: RemoveRetention, (): ()) -> Result<Json<Changed>> {
     let prefix = &super::prefix(query.prefix)?;
-    let write = || Write::Retention(PolicyChange::remove(prefix.clone()).into());
+    let write = Write::Retention(PolicyChange::remove(prefix.clone()).into());
     let forward = |client: Client| async move { client.remove_retention(prefix).await };
-    let changed = call.write(write, Some(has_effect), forward).await?;
+    let changed = call.write(&write, has_effect, forward).await?;
     Ok(Json::small(Changed { changed }))
 }
 
-fn has_effect(outcome: Outcome) -> bool {
+fn has_effect(outcome: Outcome, _repeated: bool) -> bool {
     matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty())
 }

@@ -1,18 +1,19 @@
 //! Appends, removals and atomic commits.
 
 use bytes::Bytes;
-use headwater_client::{Client, ClientError, Commit, Effect, Outcome};
+use headwater_client::{Client, Commit, Effect, Outcome};
 use headwater_json::{CommitJson, EffectJson, Name, SeqnoJson};
 use headwater_node::Write;
-use headwater_protocol::{Error, Lsn, Seqno, ShardName};
+use headwater_protocol::Lsn;
+use headwater_protocol::request_id::RequestId;
+use headwater_protocol::shard_write::{Action, ShardWrite};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::call::Call;
 use crate::api::input::Document;
 use crate::api::output::{Json, Tagged, estimate};
-use crate::api::precondition::Precondition;
-use crate::api::{ApiError, Result};
+use crate::api::{ApiError, Result, precondition};
 
 /// Appends the body to a shard, which is created if it was never written. With `If-Match`, this is a compare-and-set.
 #[derive(Deserialize, JsonSchema)]
@@ -34,38 +35,30 @@ pub(super) struct Appended {
     seqno: u64,
     /// A read at this LSN or later sees the entry.
     lsn: u64,
-    /// Whether an earlier request of the producer wrote the entry.
+    /// Whether an earlier request with this producer and sequence, or this Idempotency-Key, wrote the entry.
     repeated: bool,
 }
 
 pub(super) async fn append(call: Call, query: Append, data: Bytes) -> Result<Tagged<Json<Appended>>> {
-    let append = Commit::new().append(call.shard(), data.clone());
-    let (producer, sequence) = match (query.producer, query.sequence) {
-        (None, None) => return added(conditionally(&call, append, None).await?),
-        (Some(producer), Some(sequence)) => (ShardName::from(producer), Seqno::from(sequence).get()),
+    let producer = match (query.producer, query.sequence) {
+        (None, None) => None,
+        (Some(shard), Some(sequence)) => {
+            Some(RequestId::Producer { shard: shard.into(), sequence: sequence.into() })
+        }
         _ => return Err(ApiError::invalid("`producer` and `sequence` must be given together")),
     };
-    if Precondition::of(&call.headers)?.is_some() {
-        return Err(ApiError::invalid("an append with a producer cannot have If-Match or If-None-Match"));
-    }
-    // The client implements the receipts, so even the RW uses it.
-    let (producer, shard) = (&producer, call.shard());
-    let forward = |client: Client| async move { client.append_once(producer, sequence, shard, data).await };
-    let done = call.write(|| Write::Commit(append.clone().append(producer, "")), None, forward).await?;
-    Ok(appended(done.seqno, done.lsn, done.repeated))
+    add(&call, Action::Append(data), producer).await
 }
 
 pub(super) async fn put(call: Call, _: Put, data: Bytes) -> Result<Tagged<Json<Appended>>> {
-    added(conditionally(&call, Commit::new().append(call.shard(), data.clone()), Some(data)).await?)
+    add(&call, Action::Put(data), None).await
 }
 
-fn added((effect, lsn): (Effect, Lsn)) -> Result<Tagged<Json<Appended>>> {
-    let Effect::Appended(seqno) = effect else { return Err(ApiError::unexpected_outcome()) };
-    Ok(appended(seqno, lsn, false))
-}
-
-fn appended(seqno: Seqno, lsn: Lsn, repeated: bool) -> Tagged<Json<Appended>> {
-    Tagged(Json::small(Appended { seqno: seqno.get(), lsn: lsn.get(), repeated }), seqno)
+async fn add(call: &Call, action: Action, producer: Option<RequestId>) -> Result<Tagged<Json<Appended>>> {
+    let (Effect::Appended(seqno), lsn, repeated) = write_shard(call, action, producer).await? else {
+        return Err(ApiError::unexpected_outcome());
+    };
+    Ok(Tagged(Json::small(Appended { seqno: seqno.get(), lsn: lsn.get(), repeated }), seqno))
 }
 
 /// Removes all of a shard's entries. Only PUT or a commit's `recreate` writes to the name again.
@@ -90,68 +83,43 @@ pub(super) struct Removed {
 }
 
 pub(super) async fn delete(call: Call, _: Delete, (): ()) -> Result<Json<Removed>> {
-    remove(&call, Commit::new().delete(call.shard())).await
+    remove(&call, Action::Delete).await
 }
 
 pub(super) async fn truncate(call: Call, query: Truncate, (): ()) -> Result<Json<Removed>> {
-    remove(&call, Commit::new().truncate(call.shard(), query.cut.into())).await
+    remove(&call, Action::Truncate(query.cut.into())).await
 }
 
-async fn remove(call: &Call, removal: Commit) -> Result<Json<Removed>> {
-    let (Effect::Removed(removed), lsn) = conditionally(call, removal, None).await? else {
+async fn remove(call: &Call, removal: Action) -> Result<Json<Removed>> {
+    let (Effect::Removed(removed), lsn, _) = write_shard(call, removal, None).await? else {
         return Err(ApiError::unexpected_outcome());
     };
     Ok(Json::small(Removed { removed, lsn: lsn.get() }))
 }
 
-/// Commits one operation on the call's shard if the request's precondition holds. A deleted shard is instead recreated
-/// with `recreation`, if that is given.
-///
-/// Each attempt commits only in a state for which the precondition holds, and follows one that certainly wrote nothing.
-async fn conditionally(call: &Call, operation: Commit, recreation: Option<Bytes>) -> Result<(Effect, Lsn)> {
-    let (shard, precondition) = (call.shard(), Precondition::of(&call.headers)?);
-    let (mut expected, mut rejected) = (precondition.as_ref().map(Precondition::example), None);
-    loop {
-        if call.time_left().is_zero() {
-            return Err(
-                Error::Overloaded("other writers kept changing the shard until the deadline".into()).into()
-            );
+/// Changes the call's shard if the request's precondition holds. Also returns whether an earlier request did so.
+async fn write_shard(
+    call: &Call,
+    action: Action,
+    producer: Option<RequestId>,
+) -> Result<(Effect, Lsn, bool)> {
+    let mut write = ShardWrite::new(call.shard(), action);
+    write.precondition = precondition::of_write(&call.headers)?.map(Box::new);
+    let (operation, write) = (Write::Shard(write.clone()), &write);
+    let forward = |client: Client| async move { client.write_shard(write).await };
+    let local = |outcome, repeated| (outcome, repeated);
+    let (outcome, repeated) = match producer {
+        None => call.write(&operation, local, forward).await?,
+        Some(_) if write.precondition.is_none() => {
+            call.write_with_id(&operation, producer, local, &forward).await?
         }
-        let attempt =
-            expected.into_iter().fold(operation.clone(), |commit, head| commit.if_head(shard, head));
-        let deleted_head = match call.commit(&attempt).await {
-            Ok(Outcome::Conflict { head, deleted, lsn, .. }) => match head.filter(|_| !deleted) {
-                live if precondition.as_ref().is_some_and(|precondition| !precondition.holds(live)) => {
-                    return Err(ApiError::mismatch(None, head, deleted, lsn));
-                }
-                _ if deleted => head.unwrap_or_default(),
-                live => {
-                    expected = Some(live);
-                    continue;
-                }
-            },
-            Ok(outcome) => return only_effect(outcome),
-            Err(error) => error.deleted_head().ok_or(error)?,
-        };
-        let (data, seqno) = recreation
-            .clone()
-            .zip(deleted_head.next())
-            .ok_or_else(|| Error::shard_deleted(shard, deleted_head))?;
-        match call.commit(&Commit::new().recreate(shard, seqno, data)).await {
-            // Another writer may have been first. If so, the next tombstone has another head.
-            Err(ClientError::Refused(Error::NotEmpty { .. } | Error::InvalidArgument(_)))
-                if rejected != Some(seqno) =>
-            {
-                rejected = Some(seqno)
-            }
-            outcome => return only_effect(outcome?),
+        Some(_) => {
+            return Err(ApiError::invalid("an append with a producer cannot have If-Match or If-None-Match"));
         }
-    }
-}
-
-fn only_effect(outcome: Outcome) -> Result<(Effect, Lsn)> {
+    };
     match outcome {
-        Outcome::Committed { lsn, effects } if effects.len() == 1 => Ok((effects[0], lsn)),
+        Outcome::Committed { lsn, effects } if effects.len() == 1 => Ok((effects[0], lsn, repeated)),
+        Outcome::Conflict { head, deleted, lsn, .. } => Err(ApiError::mismatch(None, head, deleted, lsn)),
         _ => Err(ApiError::unexpected_outcome()),
     }
 }
@@ -175,7 +143,10 @@ pub(super) async fn commit(
     Document(body): Document<CommitJson>,
 ) -> Result<Json<Committed>> {
     let commit = Commit::try_from(body).map_err(ApiError::invalid)?;
-    match call.commit(&commit).await? {
+    commit.check(call.api.options.entry_bytes_max)?;
+    let sent = &commit;
+    let forward = |client: Client| async move { client.commit(sent).await };
+    match call.write(&Write::Commit(commit.clone()), |outcome, _| outcome, forward).await? {
         Outcome::Committed { lsn, effects } => {
             let bytes = estimate(commit.operations.iter().map(|operation| operation.shard().as_str().len()));
             Ok(Json::new(bytes, move || Committed {

@@ -51,11 +51,11 @@ fn h6_a_deferred_write_is_deferred_again_if_others_take_its_room() {
 fn h6_records_that_are_applied_during_a_decision_do_not_count_twice() {
     let (test, _maintenance) = writer_with(2);
     let (records, log) = (test.writer.take(test.wal.appended(), |_| true).0, test.log.clone());
-    let decided = test.writer.append(name("b"), seqno(0), DATA, LOCAL, move |_| {
+    let decided = test.writer.single(name("b"), Some(DATA.len()), LOCAL.into(), move |shard, _| {
         for record in records {
             record.write.apply(&log, record.last, &mut Vec::new()).unwrap();
         }
-        Ok(())
+        Ok(headwater_protocol::commit::Operation::Append { shard, data: DATA })
     });
     assert_eq!(decided.basis, Basis::Record, "{:?}", decided.reply);
 }

@@ -1,0 +1,174 @@
+//! Executes a write with a request id at most once: finds its receipt, or logs one with it (I1 to I3).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use headwater_node::Reply;
+use headwater_protocol::commit::{Effect, Outcome};
+use headwater_protocol::receipt::{FORMAT_3_STEPS_MAX, Fingerprint, IdKind, Key, Receipt, WriteResult};
+use headwater_protocol::{Error, Lsn, Seqno};
+use headwater_shard_log::Step;
+use headwater_wal::Prepared;
+
+use super::{Basis, Decided, State, Write, Writer};
+use crate::write::condition::CommitCondition;
+
+/// A request id, as the writer needs it. See [`Attempt`](headwater_protocol::request_id::Attempt).
+#[derive(Clone, Copy)]
+pub(crate) struct WriteId {
+    pub(crate) kind: IdKind,
+    pub(crate) key: Key,
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) since: Option<Lsn>,
+    pub(crate) is_retry: bool,
+}
+
+/// What any kind of write is submitted with.
+#[derive(Clone, Copy)]
+pub(crate) struct Submission {
+    pub(crate) condition: CommitCondition,
+    pub(crate) id: Option<WriteId>,
+}
+
+impl From<CommitCondition> for Submission {
+    fn from(condition: CommitCondition) -> Submission {
+        Submission { condition, id: None }
+    }
+}
+
+impl Writer {
+    /// Runs `decide` under the writer lock, unless the write has a receipt. It must append with [`State::append_steps`].
+    #[inline]
+    pub(super) fn once(&self, submission: Submission, decide: impl FnOnce(&mut State) -> Decided) -> Decided {
+        let mut state = self.state.lock();
+        if state.refuses {
+            return Decided::not_writable();
+        }
+        if let Some(decided) = submission.id.as_ref().and_then(|id| self.recognize(&mut state, id)) {
+            return decided;
+        }
+        let decided = decide(&mut state);
+        // A client that gets the reply to a generated id's first attempt sends no other, so a failure needs no receipt.
+        match submission.id {
+            Some(id) if id.is_retry || id.kind == IdKind::Chosen => {
+                self.make_final(&mut state, decided, submission)
+            }
+            _ => decided,
+        }
+    }
+
+    /// The decision for an attempt that must not be executed.
+    fn recognize(&self, state: &mut State, id: &WriteId) -> Option<Decided> {
+        if state.format_4_since.is_none() {
+            return Some(Decided::refused(Error::id_needs_format_4()));
+        }
+        // Only its own retry can have overtaken a generated id's first attempt. Connections end with the epoch, so this
+        // RW would have logged that retry, after `since`.
+        if id.kind == IdKind::Generated && !id.is_retry && id.since >= Some(state.last_retry) {
+            return None;
+        }
+        let mut committed = self.log.receipts();
+        match state.receipts.find(id.kind, &id.key).or_else(|| committed.find(id.kind, &id.key)) {
+            Some((receipt, lsn)) if receipt.fingerprint == id.fingerprint => {
+                Some(Decided::repeated(reply(receipt.result, lsn), lsn))
+            }
+            Some((_, lsn)) => Some(Decided::observed(Error::id_reused(), lsn)),
+            None if id.since.is_none_or(|since| since >= committed.horizon(id.kind)) => None,
+            // I3: the receipt of another attempt would be above `since`, so it may have been dropped.
+            None if id.is_retry => Some(Decided::refused(Error::id_expired())),
+            None => Some(Decided::refused(Error::Overloaded(
+                "too many writes overtook this one; nothing was written".into(),
+            ))),
+        }
+    }
+
+    /// I2: logs a receipt even if the write changed nothing, so that no delayed attempt can succeed after this reply.
+    fn make_final(&self, state: &mut State, decided: Decided, submission: Submission) -> Decided {
+        match decided.basis {
+            Basis::Record => Decided { reply: decided.reply.recorded(false), ..decided },
+            Basis::State => {
+                let result = result(decided.reply);
+                match state.append_steps(
+                    [],
+                    None,
+                    || result.clone(),
+                    submission,
+                    self.log.memory_bytes(),
+                    self,
+                ) {
+                    Ok(lsn) => Decided {
+                        basis: Basis::Receipt,
+                        ..Decided::written(reply(result, lsn).recorded(false), lsn)
+                    },
+                    Err(error) => Decided::refused(error),
+                }
+            }
+            Basis::Receipt | Basis::Repetition | Basis::Request => decided,
+        }
+    }
+
+    /// The LSN of this epoch's last record with too many steps for a reader of log format 3.
+    pub(crate) fn last_oversized(&self) -> Lsn {
+        Lsn::new(self.last_oversized.load(Relaxed))
+    }
+}
+
+impl State {
+    /// Appends one record with `steps` and, if the write has an id, a receipt with its `result` (I1). `lo` is for
+    /// [`Write::of`].
+    pub(super) fn append_steps(
+        &mut self,
+        steps: impl AsRef<[Step]> + IntoIterator<Item = Step>,
+        lo: Option<Seqno>,
+        result: impl FnOnce() -> WriteResult,
+        Submission { condition, id }: Submission,
+        stored: u64,
+        writer: &Writer,
+    ) -> Result<Lsn, Error> {
+        let Some(id) = id else {
+            let write = Write::of(steps, lo);
+            let record = write.encode();
+            return self.append(write, &record, condition, stored, writer);
+        };
+        let receipt = Receipt::new(id.kind, id.key, id.fingerprint, result());
+        let record = Prepared::with_receipt(&receipt, steps.as_ref(), self.appender.wal().appended());
+        let is_oversized = steps.as_ref().len() > FORMAT_3_STEPS_MAX;
+        let lsn = self.append(Write::of(steps, lo), &record, condition, stored, writer)?;
+        self.receipts.insert(receipt, lsn);
+        if id.is_retry {
+            self.last_retry = lsn;
+        }
+        if is_oversized {
+            writer.last_oversized.store(lsn.get(), Relaxed);
+        }
+        Ok(lsn)
+    }
+}
+
+/// The reply for a result at `lsn`.
+pub(super) fn reply(result: WriteResult, lsn: Lsn) -> Reply {
+    match result {
+        WriteResult::One(Effect::Appended(seqno)) => Reply::Committed { seqno, lsn },
+        WriteResult::One(Effect::Removed(removed)) => Reply::Truncated { removed, lsn },
+        WriteResult::Commit(effects) => Reply::Commit(Outcome::Committed { lsn, effects: effects.into() }),
+        WriteResult::Mismatch(head) => Reply::Mismatch { head, lsn },
+        WriteResult::Conflict { condition, head, deleted } => {
+            Reply::Commit(Outcome::Conflict { condition, head, deleted, lsn })
+        }
+        WriteResult::Error(error) => Reply::Error(*error),
+        other => unreachable!("{other:?} needs a reply"),
+    }
+}
+
+/// The result of a write that changed nothing.
+fn result(reply: Reply) -> WriteResult {
+    match reply {
+        Reply::Truncated { removed, .. } => WriteResult::One(Effect::Removed(removed)),
+        Reply::Commit(Outcome::Committed { effects, .. }) => WriteResult::Commit(effects.into()),
+        Reply::Mismatch { head, .. } => WriteResult::Mismatch(head),
+        Reply::Commit(Outcome::Conflict { condition, head, deleted, .. }) => {
+            WriteResult::Conflict { condition, head, deleted }
+        }
+        Reply::Error(error) => WriteResult::Error(error.into()),
+        other => unreachable!("{other:?} needs a receipt"),
+    }
+}
