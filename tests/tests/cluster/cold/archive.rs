@@ -304,8 +304,11 @@ async fn a_corrupt_local_file_is_found_offline_and_never_uploaded() {
     archived(&cluster.rw).await;
     // The checkpoint is archived for a salvage.
     eventually("it has the checkpoint", async || objects(backup.place.as_ref(), ".checkpoint").pop()).await;
-    assert_eq!(backup.verify(6).await["history_files"], 0);
     cluster.rw.kill();
+    // Unless compaction had merged all files before the first kill, the later ones are valid and are uploaded.
+    let uploaded = backup.files();
+    assert!(uploaded.iter().all(|file| name_of(file).from > Lsn::ZERO), "{uploaded:?}");
+    assert_eq!(backup.verify(6).await["history_files"], uploaded.len());
     // The second flip repairs the file.
     corrupt_first_file(&cluster.rw);
     cluster.rw.start().await;
