@@ -1,5 +1,6 @@
 //! The changes under a prefix, in commit order.
 
+use headwater_protocol::formats::FEED_PREFIXES;
 use headwater_protocol::v2::{Request, Response};
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -45,7 +46,14 @@ impl Client {
     pub fn feed(&self, prefix: &str, start: FeedStart, consistency: Consistency) -> Feed {
         let ((out, batches), client) = (mpsc::channel(1), self.clone());
         let consistency = self.session_consistency(consistency);
-        let mut follower = Follower { prefix: prefix.into(), start, consistency, caught_up: false, out };
+        let mut follower = Follower {
+            prefix: prefix.into(),
+            start,
+            consistency,
+            caught_up: false,
+            marks_positions: false,
+            out,
+        };
         let task = tokio::spawn(async move {
             if let Err(error) = Failover::run(client, false, &mut follower).await {
                 // The consumer may be gone.
@@ -89,14 +97,23 @@ struct Follower {
     start: FeedStart,
     consistency: Consistency,
     caught_up: bool,
+    /// Whether all nodes can parse a position that records its prefix.
+    marks_positions: bool,
     out: mpsc::Sender<Result<FeedBatch, FeedError>>,
 }
 
 impl Resumable for Follower {
     async fn follow_node(&mut self, failover: &mut Failover, address: &str) -> Result<(), ClientError> {
-        let (mut subscription, role) = failover.open(address).await?;
-        // Once caught up, the feed needs no freshness check, so it can resume while there is no RW.
-        let consistency = if self.caught_up { Consistency::Eventual } else { self.consistency };
+        self.start.check_prefix(&self.prefix)?;
+        let (mut subscription, report) = failover.open(address).await?;
+        self.marks_positions |= report.log_format >= Some(FEED_PREFIXES);
+        let consistency = match self.consistency {
+            // Once caught up, the feed needs no freshness check, so it can resume while there is no RW.
+            _ if self.caught_up => Consistency::Eventual,
+            // The other levels include the session's position.
+            Consistency::Bounded(_) if failover.lags_session(&report) => Consistency::Strong,
+            level => level,
+        };
         let (opened, start) = (Instant::now(), self.start.clone().into());
         subscription.send_feed(Request::Feed { prefix: self.prefix.clone(), start, consistency }).await?;
         let mut changes = None;
@@ -105,7 +122,7 @@ impl Resumable for Follower {
             // Empty batches before an unreadable history file must not extend the deadline, or retries would never end.
             (Err(ClientError::Refused(error)), None | Some(0)) if error.is_history_unreadable() => {}
             (_, Some(count)) => failover.node_lost(opened, count > 0),
-            (Err(error), None) if self.caught_up => failover.strong_read_failed(role, error),
+            (Err(error), None) if self.caught_up => failover.strong_read_failed(report.role, error),
             _ => {}
         }
         result
@@ -126,6 +143,9 @@ impl Follower {
                 Received::Status(report) => failover.probed(address, &report)?,
                 Received::Response(Response::Feed { gap, mut batch }) => {
                     batch.caught_up |= self.caught_up;
+                    if self.marks_positions {
+                        batch.position.set_prefix(&self.prefix);
+                    }
                     (self.start, self.caught_up) =
                         (FeedStart::After(batch.position.clone()), batch.caught_up);
                     *changes.get_or_insert(0) += batch.changes.len();

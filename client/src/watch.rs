@@ -18,6 +18,7 @@ use subscription::{Batch, Subscription};
 /// An ordered stream of a shard's entries.
 ///
 /// - Entries come without gaps and without repeats, also across nodes.
+/// - A [`Client`]'s watch starts from a state with all that its session has written or read.
 /// - An error ends the stream, as does dropping it. [`Watch::resume`] continues after an outage.
 /// - If the shard is deleted and recreated at the next seqno before the watch sees the tombstone, it delivers
 ///   the new entry without reporting the deletion.

@@ -69,10 +69,14 @@ impl Follower {
     ) -> Result<(StateStream, Snapshot), ClientError> {
         let mut is_strong = !self.cursor.has_started();
         loop {
-            let (subscription, role) = failover.open(address).await?;
+            let (subscription, report) = failover.open(address).await?;
             let mut stream = StateStream::new(subscription);
+            is_strong |= failover.lags_session(&report);
             if is_strong {
-                stream.catch_up().await.inspect_err(|error| failover.strong_read_failed(role, error))?;
+                stream
+                    .catch_up()
+                    .await
+                    .inspect_err(|error| failover.strong_read_failed(report.role, error))?;
             }
             stream.start(self.cursor.prefix()).await?;
             let snapshot = stream.next(failover, address).await?;

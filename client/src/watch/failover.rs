@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headwater_protocol::Error;
 use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::{Error, Lsn};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -30,6 +30,8 @@ pub(crate) struct Failover {
     client: Client,
     retries: Retries,
     with_meta: bool,
+    /// The session's position when the watch started.
+    session_lsn: Lsn,
 }
 
 impl Failover {
@@ -39,7 +41,8 @@ impl Failover {
         with_meta: bool,
         watch: &mut impl Resumable,
     ) -> Result<(), ClientError> {
-        let mut this = Failover { retries: Retries::until(client.expiry()), client, with_meta };
+        let (retries, session_lsn) = (Retries::until(client.expiry()), client.position());
+        let mut this = Failover { retries, client, with_meta, session_lsn };
         loop {
             let mut began = Instant::now();
             let mut last_error = this.client.no_node();
@@ -70,12 +73,18 @@ impl Failover {
     /// Connects to a node that is fit to serve the watch.
     ///
     /// History checks must use this connection, which a node closes before it discards any of its log.
-    pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Role), ClientError> {
+    pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Box<NodeReport>), ClientError> {
         let opened = Box::pin(Subscription::open(self.client.identity(), address, self.with_meta));
         let mut subscription = self.client.nodes().unless_replaced(address, opened).await?;
         let report = subscription.report().await?;
         self.check(address, &report)?;
-        Ok((subscription, report.role))
+        Ok((subscription, report.into()))
+    }
+
+    /// Whether the node may lack a write that the session had seen. The watch must then start with a strong read. It
+    /// cannot wait for the LSN: after a failover that lost the write, the log may never reach it.
+    pub(crate) fn lags_session(&self, report: &NodeReport) -> bool {
+        applied(report) < self.session_lsn
     }
 
     /// Restarts the deadline if an RO rejected a strong read with `ReplicaBehind`. A watch thus outlasts an outage of
@@ -108,10 +117,13 @@ impl Failover {
         nodes.pin().admit(address, report.cluster_id)?;
         let (epoch, rw_epoch) = (report.epoch, nodes.rw_epoch());
         if rw_epoch >= epoch.next_term() {
-            let applied = report.positions.visible.or(report.positions.applied).unwrap_or_default();
             let why = format!("{address} is in epoch {epoch}, which epoch {rw_epoch} has superseded");
-            return Err(Error::ReplicaBehind { applied, why }.into());
+            return Err(Error::ReplicaBehind { applied: applied(report), why }.into());
         }
         Ok(())
     }
+}
+
+fn applied(report: &NodeReport) -> Lsn {
+    report.positions.visible.or(report.positions.applied).unwrap_or_default()
 }

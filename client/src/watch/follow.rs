@@ -37,9 +37,16 @@ impl Resumable for Follower {
 }
 
 impl Follower {
-    /// Starts the watch on a node that has the watch's cluster and history.
+    /// Starts the watch on a node that has the watch's cluster and history, and the session's writes.
     async fn subscribe(&self, failover: &mut Failover, address: &str) -> Result<Subscription, ClientError> {
-        let (mut subscription, role) = failover.open(address).await?;
+        let (mut subscription, report) = failover.open(address).await?;
+        let role = report.role;
+        if failover.lags_session(&report) {
+            subscription
+                .catch_up(&self.cursor)
+                .await
+                .inspect_err(|error| failover.strong_read_failed(role, error))?;
+        }
         if subscription.first_difference(&self.cursor, Consistency::Eventual).await?.is_some() {
             // This node may lag, or hold the abandoned history. Only a strong read is authoritative.
             let difference = subscription.first_difference(&self.cursor, Consistency::Strong).await;

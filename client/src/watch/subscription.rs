@@ -107,6 +107,14 @@ impl Subscription {
         self.parse_report(response)
     }
 
+    /// Waits until the node has all committed writes to the cursor's shard. Only before [`Subscription::start`].
+    pub(super) async fn catch_up(&mut self, cursor: &Cursor) -> Result<(), ClientError> {
+        let (shard, consistency) = (cursor.shard.clone(), Consistency::Strong);
+        self.call(Request::Scan { shard, from: Seqno::MAX, limit: 1, bytes_max: 1, consistency })
+            .await
+            .map(drop)
+    }
+
     /// The first of the cursor's recent entries that this node does not have. Only before [`Subscription::start`].
     pub(super) async fn first_difference(
         &mut self,

@@ -145,9 +145,9 @@ impl FeedBatch {
 
     /// The position after one of this batch's changes. A feed that starts there delivers the rest of its commit.
     pub fn position_after(&self, change: &FeedChange) -> FeedPosition {
-        FeedPosition::new(
-            self.position.log,
-            Cursor { seen: self.seen, ..Cursor::after_change(change, self.accepted) },
-        )
+        let cursor = Cursor { seen: self.seen, ..Cursor::after_change(change, self.accepted) };
+        let mut position = FeedPosition::new(self.position.log, cursor);
+        position.prefix = self.position.prefix;
+        position
     }
 }

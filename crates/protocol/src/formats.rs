@@ -25,6 +25,8 @@ pub const ENTRY_META: u32 = 3;
 pub const EPOCH_IDS: u32 = 4;
 /// The log format in which a record can have a [receipt](crate::receipt).
 pub const RECEIPTS: u32 = 4;
+/// The first format in which feed positions record their prefix.
+pub const FEED_PREFIXES: u32 = 4;
 /// The newest log format that this program reads.
 pub const NEWEST: u32 = EPOCH_IDS;
 

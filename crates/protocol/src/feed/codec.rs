@@ -18,7 +18,7 @@ pub(crate) fn put_start(out: &mut BytesMut, start: &FeedStart) {
         FeedStart::Now => out.put_u8(1),
         FeedStart::After(position) => {
             out.put_u8(2);
-            put_data(out, &Bytes::from(position.to_bytes()));
+            put_data(out, &Bytes::from(position.to_wire()));
         }
         FeedStart::AfterLsn(lsn) => {
             out.put_u8(3);
@@ -45,6 +45,7 @@ pub(crate) fn start(f: &mut Fields) -> Result<FeedStart, Malformed> {
 fn position(f: &mut Fields) -> Result<FeedPosition, Malformed> {
     let bytes = f.data()?;
     FeedPosition::from_bytes(&bytes)
+        .filter(|position| position.prefix == 0)
         .ok_or(Malformed::Unknown { what: "feed position of length", code: bytes.len() as u64 })
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn put_batch(
             head.put_u64_le(last.get());
         }
     }
-    put_data(&mut head, &Bytes::from(batch.position.to_bytes()));
+    put_data(&mut head, &Bytes::from(batch.position.to_wire()));
     head.put_u8(batch.caught_up.into());
     head.put_u64_le(batch.seen.get());
     head.put_u64_le(batch.accepted.get());

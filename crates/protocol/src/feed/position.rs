@@ -7,8 +7,9 @@ use bytes::{Buf, BufMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{FeedBatch, FeedChange};
+use super::{FeedBatch, FeedChange, FeedStart};
 use crate::replication::layers::Lineage;
+use crate::text::Name;
 use crate::{EntryMeta, Error, Lsn, Seqno, ShardName};
 
 // The flags of a position's optional fields.
@@ -16,6 +17,7 @@ const ACCEPTED: u8 = 1;
 const SINCE: u8 = 2;
 const UNORDERED: u8 = 4;
 const SEEN: u8 = 8;
+const PREFIX: u8 = 16;
 
 /// What a feed has passed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -126,6 +128,31 @@ impl LogId {
 pub struct FeedPosition {
     pub(super) log: LogId,
     cursor: Cursor,
+    /// The [`prefix_mark`] of its feed; 0 if that is unknown. It is never on the wire, because older peers reject it.
+    pub(super) prefix: u64,
+}
+
+/// A prefix's length in the low 16 bits, and its hash in the others. It is 0 for the empty prefix.
+fn prefix_mark(prefix: &[u8]) -> u64 {
+    if prefix.is_empty() { 0 } else { xxh3_64(prefix) << 16 | u64::from(prefix.len() as u16) }
+}
+
+impl FeedStart {
+    /// Fails for a position from a feed that did not cover `prefix`. Resuming would skip changes without notice.
+    pub fn check_prefix(&self, prefix: &str) -> Result<(), Error> {
+        let FeedStart::After(position) = self else { return Ok(()) };
+        if prefix.as_bytes().get(..usize::from(position.prefix as u16)).map(prefix_mark)
+            == Some(position.prefix)
+        {
+            return Ok(());
+        }
+        Err(Error::InvalidArgument(format!(
+            "the position belongs to a feed with another prefix than `{}`; use that prefix, start from the \
+             beginning, or skip the earlier changes by starting after LSN {}",
+            Name(prefix),
+            position.lsn()
+        )))
+    }
 }
 
 /// Text that is not a [`FeedPosition`].
@@ -143,7 +170,13 @@ impl FeedPosition {
         if !cursor.precedes_lsn(cursor.seen) || cursor.seen <= cursor.accepted {
             cursor.seen = Lsn::ZERO;
         }
-        FeedPosition { log, cursor }
+        FeedPosition { log, cursor, prefix: 0 }
+    }
+
+    /// Records the prefix of its feed, for [`FeedStart::check_prefix`].
+    #[doc(hidden)]
+    pub fn set_prefix(&mut self, prefix: &str) {
+        self.prefix = prefix_mark(prefix.as_bytes());
     }
 
     /// The LSN of the last delivered change, or else of the start; 0 among the entries from before log format 3.
@@ -151,15 +184,26 @@ impl FeedPosition {
         self.cursor.lsn
     }
 
+    /// The encoding in requests and responses.
+    pub(super) fn to_wire(&self) -> Vec<u8> {
+        self.encode(0)
+    }
+
     /// Consumers store this encoding, so it must stay readable. `docs/formats.md` describes it.
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    fn to_bytes(&self) -> Vec<u8> {
+        self.encode(self.prefix)
+    }
+
+    fn encode(&self, prefix: u64) -> Vec<u8> {
         let Cursor { lsn, step, unordered, accepted, seen, since_ms } = &self.cursor;
         let (mut out, mut flags) = (Vec::with_capacity(48), 0);
         out.put_u64(lsn.get());
         out.put_u16(*step);
         out.put_u32(self.log.cluster);
         out.put_u32(self.log.epoch);
-        for (flag, number) in [(ACCEPTED, accepted.get()), (SINCE, *since_ms), (SEEN, seen.get())] {
+        for (flag, number) in
+            [(ACCEPTED, accepted.get()), (SINCE, *since_ms), (SEEN, seen.get()), (PREFIX, prefix)]
+        {
             if number > 0 {
                 flags |= flag;
                 out.put_u64(number);
@@ -181,10 +225,11 @@ impl FeedPosition {
         let log = LogId { cluster: rest.try_get_u32().ok()?, epoch: rest.try_get_u32().ok()? };
         let mut optional = |flag| if flags & flag == 0 { Some(0) } else { rest.try_get_u64().ok() };
         let (accepted, since_ms) = (Lsn::new(optional(ACCEPTED)?), optional(SINCE)?);
-        let (seen, seqno) = (Lsn::new(optional(SEEN)?), optional(UNORDERED)?);
+        let (seen, prefix, seqno) = (Lsn::new(optional(SEEN)?), optional(PREFIX)?, optional(UNORDERED)?);
         let unordered = ShardName::from_bytes(rest).ok().zip(Seqno::new(seqno).ok());
         let is_valid = if lsn == Lsn::ZERO { step == 0 && since_ms == 0 } else { unordered.is_none() };
-        let position = FeedPosition::new(log, Cursor { lsn, step, unordered, accepted, seen, since_ms });
+        let cursor = Cursor { lsn, step, unordered, accepted, seen, since_ms };
+        let position = FeedPosition { prefix, ..FeedPosition::new(log, cursor) };
         // This also verifies the flags and the checksum.
         (is_valid && position.to_bytes() == bytes).then_some(position)
     }

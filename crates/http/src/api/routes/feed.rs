@@ -5,6 +5,7 @@ use std::io;
 use headwater_client::{FeedBatch, FeedPosition, FeedStart, Lsn};
 use headwater_json::{ChangeJson, GapJson};
 use headwater_node::{Operation, Reply};
+use headwater_protocol::formats::FEED_PREFIXES;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,10 +67,11 @@ impl Feed {
 }
 
 pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Changes>> {
-    let start = last_event_id(&call)?.map_or(query.start()?, FeedStart::After).into();
+    let start = last_event_id(&call)?.map_or(query.start()?, FeedStart::After);
+    start.check_prefix(&query.prefix)?;
     let operation = Operation::Feed {
         prefix: super::prefix(query.prefix.clone())?.into(),
-        start,
+        start: start.into(),
         consistency: call.consistency,
     };
     Ok(Events::start(call, |producer| produce(producer, operation, query)))
@@ -78,7 +80,7 @@ pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Chang
 async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> Result<()> {
     let (mut replies, mut has_caught_up) = (producer.open(operation)?, false);
     while query.follow || !has_caught_up {
-        let (Reply::Feed { gap, batch }, _) = producer.next(&mut replies).await? else {
+        let (Reply::Feed { gap, mut batch }, _) = producer.next(&mut replies).await? else {
             return Err(ApiError::unexpected_reply());
         };
         if let Some(gap) = gap.as_ref().filter(|_| !query.skip_gaps) {
@@ -89,6 +91,9 @@ async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> R
         // While nothing has been sent, an error can still be the response's status.
         if batch.changes.is_empty() && gap.is_none() && !catches_up {
             continue;
+        }
+        if producer.call.api.current.with_shard_log(|log| log.format()) >= Some(FEED_PREFIXES) {
+            batch.position.set_prefix(&query.prefix);
         }
         let sizes =
             batch.changes.iter().map(|change| ITEM_BYTES + change.shard.as_str().len() + change.data.len());
