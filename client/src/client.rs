@@ -145,6 +145,16 @@ impl Client {
         Client { epoch: Some(epoch), ..self.clone() }
     }
 
+    /// A clone that uses the connections of `other`, and pins them to this client's cluster. It takes none of this
+    /// client's locks, so a forked child can call it.
+    #[doc(hidden)]
+    pub fn with_connections_of(&self, other: &Client) -> Client {
+        if let Some(id) = self.nodes.pin().get() {
+            other.nodes.pin().set(id);
+        }
+        Client { options: other.options.clone(), nodes: other.nodes.clone(), ..self.clone() }
+    }
+
     /// A client with a new session and the same connections.
     pub fn session(&self) -> Client {
         Client { session: Arc::default(), ..self.clone() }

@@ -1,5 +1,6 @@
 """The Headwater client. Start with `Client.connect` or `AsyncClient.connect`."""
 
+from . import _coroutines
 from ._errors import (
     AccessError,
     ClosedError,
@@ -29,6 +30,8 @@ from ._types import (
     Shard,
     Written,
 )
+
+_coroutines.mark_methods()
 
 __all__ = [
     "AccessError",

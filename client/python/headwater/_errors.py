@@ -62,4 +62,4 @@ class HistoryChangedError(HeadwaterError):
 
 
 class ClosedError(HeadwaterError):
-    """The client or stream is closed, or was inherited through a fork."""
+    """The client is closed, or the stream or operation was inherited through a fork."""

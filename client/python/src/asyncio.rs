@@ -1,4 +1,4 @@
-//! The extension's half of `headwater/_asyncio.py`.
+//! The extension's half of `headwater/_asyncio.py` and `headwater/_gevent.py`.
 
 use std::io::{PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
@@ -9,7 +9,6 @@ use std::task::{Poll, Wake};
 use parking_lot::Mutex;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
 
 use crate::call::{self, Kind, Operation};
 use crate::process::{Process, Resource};
@@ -17,28 +16,27 @@ use crate::results::{Object, Output};
 
 type Conversion = Box<dyn FnOnce(Python<'_>) -> Object<'_>>;
 
-pub(crate) fn coroutine<'py, T: Output>(
-    py: Python<'py>,
-    process: &'static Process,
-    kind: Kind,
-    operation: impl Operation<T>,
-) -> Object<'py> {
-    static RUN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let future = Box::pin(async {
-        let result = operation.await;
-        let conversion: Conversion = Box::new(|py| call::finish(py, result));
-        conversion
-    });
-    let call = Call { process, kind, future: Resource::new(process, future) };
-    RUN.import(py, "headwater._asyncio", "run")?.call1((call,))
-}
-
 /// An operation that makes progress only while it is polled.
 #[pyclass(frozen, module = "headwater._native")]
 pub(crate) struct Call {
     process: &'static Process,
     kind: Kind,
     future: Resource<Pin<Box<dyn Future<Output = Conversion> + Send>>>,
+}
+
+impl Call {
+    pub(crate) fn new<T: Output>(
+        process: &'static Process,
+        kind: Kind,
+        operation: impl Operation<T>,
+    ) -> Call {
+        let future = Box::pin(async {
+            let result = operation.await;
+            let conversion: Conversion = Box::new(|py| call::finish(py, result));
+            conversion
+        });
+        Call { process, kind, future: Resource::new(process, future) }
+    }
 }
 
 #[pymethods]

@@ -8,19 +8,18 @@ use std::time::Duration;
 use headwater_client::{
     self as rust, Bytes, Cas, CommitMode, FeedStart, Lsn, Options, RetentionPolicy, Seqno, ShardName,
 };
-use headwater_embedded::Replica;
 use pyo3::prelude::*;
 use pyo3::types::{PyTuple, PyType};
 
 use crate::arguments::{Arg, feed_start, level, prefix_cursor, seconds};
+use crate::backend::{Backend, Slot};
 use crate::call::{Kind, Operation};
 use crate::commit::{self, Commit};
 use crate::connect;
-use crate::errors::{ClosedError, Failure, HeadwaterError, invalid};
-use crate::process::{Process, Resource};
-use crate::reads::Backend;
+use crate::errors::{Failure, HeadwaterError, invalid};
+use crate::process::Process;
 use crate::results::{Object, Output};
-use crate::runner::Runner;
+use crate::runner::{Runner, ready};
 use crate::source::{FeedSource, Source, WatchState};
 use crate::stream::BaseStream;
 
@@ -30,19 +29,17 @@ type Data = Arg<Bytes>;
 /// The methods of `Client` and `AsyncClient`.
 #[pyclass(frozen, subclass, module = "headwater._native")]
 pub(crate) struct BaseClient {
-    runner: Runner,
-    backend: Resource<Arc<Backend>>,
+    is_async: bool,
+    backend: Slot,
 }
 
 impl BaseClient {
-    fn new(runner: Runner, backend: Backend) -> BaseClient {
-        BaseClient { runner, backend: Resource::new(runner.process, Arc::new(backend)) }
+    fn new(is_async: bool, backend: Backend) -> BaseClient {
+        BaseClient { is_async, backend: Slot::new(backend) }
     }
 
-    fn backend(&self) -> PyResult<Arc<Backend>> {
-        self.backend
-            .with(|backend| backend.clone())?
-            .ok_or_else(|| ClosedError::new_err("the client is closed"))
+    fn runner(&self, backend: &Backend) -> Runner {
+        Runner { process: backend.process(), is_async: self.is_async }
     }
 
     fn read<'py, T: Output, F: Operation<T>>(
@@ -50,9 +47,9 @@ impl BaseClient {
         py: Python<'py>,
         read: impl FnOnce(Arc<Backend>) -> F,
     ) -> Object<'py> {
-        let backend = self.backend()?;
-        let kind = if backend.replica.is_some() { Kind::Local } else { Kind::Remote };
-        self.runner.run(py, kind, read(backend))
+        let backend = self.backend.get(py)?;
+        let kind = if backend.is_embedded() { Kind::Local } else { Kind::Remote };
+        self.runner(&backend).run(py, kind, read(backend))
     }
 
     fn write<'py, T: Output, F: Operation<T>>(
@@ -60,7 +57,8 @@ impl BaseClient {
         py: Python<'py>,
         write: impl FnOnce(rust::Client) -> F,
     ) -> Object<'py> {
-        self.runner.run(py, Kind::Write, write(self.backend()?.client.clone()))
+        let backend = self.backend.get(py)?;
+        self.runner(&backend).run(py, Kind::Write, write(backend.client.clone()))
     }
 
     fn stream<'py>(
@@ -69,10 +67,10 @@ impl BaseClient {
         from_now: bool,
         start: impl FnOnce(rust::Client) -> Source,
     ) -> Object<'py> {
-        let client = self.backend()?.client.clone();
+        let backend = self.backend.get(py)?;
         let stream = {
-            let _runtime = self.runner.process.runtime.enter();
-            BaseStream::new(self.runner, start(client))
+            let _runtime = backend.process().runtime.enter();
+            BaseStream::new(self.runner(&backend), start(backend.client.clone()))
         };
         if from_now { stream.start_now(py) } else { stream.into_python(py) }
     }
@@ -80,15 +78,10 @@ impl BaseClient {
     fn derive<'py>(
         &self,
         py: Python<'py>,
-        remote: impl FnOnce(&rust::Client) -> rust::Client,
-        embedded: impl FnOnce(&Replica) -> PyResult<Replica>,
+        derive: impl FnOnce(&rust::Client) -> rust::Client,
     ) -> Object<'py> {
-        let backend = self.backend()?;
-        let derived = match &backend.replica {
-            Some(replica) => Backend::embedded(embedded(replica)?).map_err(invalid)?,
-            None => Backend::remote(remote(&backend.client)),
-        };
-        BaseClient::new(self.runner, derived).into_python(py)
+        let backend = self.backend.get(py)?;
+        BaseClient::new(self.is_async, backend.with_client(derive(&backend.client))).into_python(py)
     }
 }
 
@@ -127,70 +120,66 @@ impl BaseClient {
             is_async: class.is_subclass_of::<AsyncClient>()?,
         };
         runner.run(class.py(), Kind::Remote, async move {
-            let backend = match replica {
-                Some(replica) => Backend::embedded(Replica::open(options, replica).await?)?,
-                None => Backend::remote(rust::Client::connect(options).await?),
-            };
-            Ok(BaseClient::new(runner, backend))
+            Ok(BaseClient::new(runner.is_async, Backend::connect(runner.process, options, replica).await?))
         })
     }
 
     /// Closes this client. Derived clients, streams and operations in progress continue.
     fn close<'py>(&self, py: Python<'py>) -> Object<'py> {
-        let Some(backend) = self.backend.take().filter(|backend| backend.replica.is_some()) else {
-            return self.runner.ready(py, ());
+        let Some(backend) = self.backend.take().filter(|backend| backend.is_embedded()) else {
+            return ready(py, self.is_async, ());
         };
+        let runner = self.runner(&backend);
         // Stopping a replica joins its threads.
-        let stopped = self.runner.process.runtime.spawn_blocking(|| drop(backend));
-        self.runner.run(py, Kind::Remote, async {
+        let stopped = runner.process.runtime.spawn_blocking(|| drop(backend));
+        runner.run(py, Kind::Remote, async {
             stopped.await.map_err(|error| HeadwaterError::new_err(error.to_string()).into())
         })
     }
 
     /// The highest LSN that this session has seen. No later read reflects a lower one.
     #[getter]
-    fn position(&self) -> PyResult<u64> {
-        Ok(self.backend()?.client.position().get())
+    fn position(&self, py: Python<'_>) -> PyResult<u64> {
+        Ok(self.backend.get(py)?.client.position().get())
     }
 
     /// Raises the position to that of another session.
-    fn observe(&self, lsn: Arg<Lsn>) -> PyResult<()> {
-        self.backend().map(|backend| backend.client.observe(lsn.0))
+    fn observe(&self, py: Python<'_>, lsn: Arg<Lsn>) -> PyResult<()> {
+        self.backend.get(py).map(|backend| backend.client.observe(lsn.0))
     }
 
     /// A client with the same connections and a new session.
     fn session<'py>(&self, py: Python<'py>) -> Object<'py> {
-        self.derive(py, rust::Client::session, |replica| Ok(replica.session()))
+        self.derive(py, rust::Client::session)
     }
 
     /// A client in the same session with a commit mode such as "flushed:1". None selects the cluster's default.
     fn with_commit<'py>(&self, py: Python<'py>, mode: Option<Arg<CommitMode>>) -> Object<'py> {
         let mode = mode.map(|mode| mode.0);
-        self.derive(py, |client| client.with_commit(mode), |replica| Ok(replica.with_commit(mode)))
+        self.derive(py, |client| client.with_commit(mode))
     }
 
     /// A client in the same session for one write. Repeating that write with the same id returns its first result.
     fn with_request_id<'py>(&self, py: Python<'py>, request_id: &str) -> Object<'py> {
-        self.derive(
-            py,
-            |client| client.with_request_id(request_id),
-            |replica| Ok(replica.with_request_id(request_id)),
-        )
+        self.derive(py, |client| client.with_request_id(request_id))
     }
 
     /// A client in the same session with another timeout. An embedded replica's cannot be changed.
     fn with_timeout<'py>(&self, py: Python<'py>, timeout: f64) -> Object<'py> {
-        let (timeout, fixed) =
-            (seconds(timeout)?, "an embedded replica's timeout is fixed; pass it to `connect`");
-        self.derive(py, |client| client.with_deadline(timeout), |_| Err(invalid(fixed)))
+        let timeout = seconds(timeout)?;
+        if self.backend.get(py)?.is_embedded() {
+            return Err(invalid("an embedded replica's timeout is fixed; pass it to `connect`"));
+        }
+        self.derive(py, |client| client.with_deadline(timeout))
     }
 
-    /// The embedded replica's state and counters.
+    /// The embedded replica's state and counters. In a forked child, it blocks until the replica is open.
     fn replica_status<'py>(&self, py: Python<'py>) -> Object<'py> {
-        let status = self.backend()?.replica.as_ref().map(Replica::status);
-        status
-            .ok_or_else(|| invalid("this client has no embedded replica; pass `replica` to `connect`"))?
-            .into_python(py)
+        let backend = self.backend.get(py)?;
+        Runner { process: backend.process(), is_async: false }.run(py, Kind::Local, async move {
+            let missing = || invalid("this client has no embedded replica; pass `replica` to `connect`");
+            Ok(backend.replica().await?.ok_or_else(missing)?.status())
+        })
     }
 
     /// The newest entry, or None if the shard is deleted or was never written.
@@ -424,7 +413,7 @@ impl BaseClient {
 
     /// Reads the head, and watches the entries after it.
     fn watch_next<'py>(&self, py: Python<'py>, shard: Name) -> Object<'py> {
-        let runner = self.runner;
+        let runner = self.runner(&*self.backend.get(py)?);
         self.read(py, |backend| async move {
             let state = WatchState::Running(backend.client.watch_next_with_meta(&shard.0).await?);
             Ok(BaseStream::new(
@@ -454,7 +443,7 @@ impl BaseClient {
 
 impl Output for BaseClient {
     fn into_python(self, py: Python<'_>) -> Object<'_> {
-        let (is_async, base) = (self.runner.is_async, PyClassInitializer::from(self));
+        let (is_async, base) = (self.is_async, PyClassInitializer::from(self));
         if is_async {
             Bound::new(py, base.add_subclass(AsyncClient)).map(Bound::into_any)
         } else {
@@ -486,8 +475,7 @@ pub(crate) struct AsyncClient;
 #[pymethods]
 impl AsyncClient {
     fn __aenter__(this: Bound<'_, Self>) -> Object<'_> {
-        let runner = this.as_super().get().runner;
-        runner.ready(this.py(), this.into_any().unbind())
+        ready(this.py(), true, this.into_any().unbind())
     }
 
     #[pyo3(signature = (*_args))]

@@ -13,6 +13,7 @@ mod asyncio;
 mod runner;
 mod commit;
 mod connect;
+mod backend;
 mod reads;
 mod source;
 mod stream;

@@ -32,7 +32,8 @@ impl Process {
     }
 
     pub(crate) fn check(&self) -> PyResult<()> {
-        let message = "this client was opened before a fork; connect again in the child process";
+        let message =
+            "this stream or operation was started before a fork; start it again in the child process";
         if self.is_current() { Ok(()) } else { Err(ClosedError::new_err(message)) }
     }
 }

@@ -2,19 +2,11 @@
 
 use std::iter::repeat;
 
-use headwater_client::{
-    Client, ClientError, Consistency, EntryMeta, Heads, Scan, Seqno, ShardName, WithMeta,
-};
-use headwater_embedded::Replica;
+use headwater_client::{Consistency, EntryMeta, Heads, Scan, Seqno, ShardName, WithMeta};
 
+use crate::backend::Backend;
 use crate::errors::Failure;
 use crate::results::{Page, TimedEntry, TimedShard};
-
-/// A client, and the embedded replica that shares its session.
-pub(crate) struct Backend {
-    pub(crate) client: Client,
-    pub(crate) replica: Option<Replica>,
-}
 
 type Metas = Vec<Option<EntryMeta>>;
 
@@ -22,7 +14,7 @@ type Metas = Vec<Option<EntryMeta>>;
 /// that a local read moves little memory.
 macro_rules! read {
     ($backend:ident.$method:ident $arguments:tt) => {
-        match &$backend.replica {
+        match $backend.replica().await? {
             Some(replica) => replica.$method $arguments.await?,
             None => Box::pin($backend.client.$method $arguments).await?,
         }
@@ -38,14 +30,6 @@ macro_rules! read {
 }
 
 impl Backend {
-    pub(crate) fn remote(client: Client) -> Backend {
-        Backend { client, replica: None }
-    }
-
-    pub(crate) fn embedded(replica: Replica) -> Result<Backend, ClientError> {
-        Ok(Backend { client: replica.client()?.clone(), replica: Some(replica) })
-    }
-
     pub(crate) async fn head(
         &self,
         shard: ShardName,

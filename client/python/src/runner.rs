@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
+use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::PyDict;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::asyncio;
+use crate::asyncio::Call;
 use crate::call::{Kind, Operation, finish, poll};
 use crate::errors::Failure;
 use crate::process::Process;
@@ -34,7 +37,12 @@ impl Runner {
         operation: impl Operation<T>,
     ) -> Object<'_> {
         if self.is_async {
-            return asyncio::coroutine(py, self.process, kind, operation);
+            static RUN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+            return RUN.import(py, "headwater._asyncio", "run")?.call1((Call::new(
+                self.process,
+                kind,
+                operation,
+            ),));
         }
         let mut operation: Pin<Box<dyn Operation<T>>> = Box::pin(operation);
         if kind == Kind::Local
@@ -42,17 +50,10 @@ impl Runner {
         {
             return finish(py, result);
         }
-        finish(py, self.block_on(py, kind, operation))
-    }
-
-    /// Returns `value`, or a coroutine for it. This also works in a forked child.
-    pub(crate) fn ready(self, py: Python<'_>, value: impl Output) -> Object<'_> {
-        let value = value.into_python(py)?;
-        if self.is_async {
-            py.import("headwater._asyncio")?.call_method1("ready", (value,))
-        } else {
-            Ok(value)
+        if let Some(gevent) = gevent(py)? {
+            return gevent.call_method1(intern!(py, "run"), (Call::new(self.process, kind, operation),));
         }
+        finish(py, self.block_on(py, kind, operation))
     }
 
     fn wait<T: Send>(
@@ -104,6 +105,22 @@ impl Runner {
             }
         }
     }
+}
+
+/// Returns `value`, or a coroutine for it.
+pub(crate) fn ready(py: Python<'_>, is_async: bool, value: impl Output) -> Object<'_> {
+    let value = value.into_python(py)?;
+    if is_async { py.import("headwater._asyncio")?.call_method1("ready", (value,)) } else { Ok(value) }
+}
+
+/// The module that waits in a greenlet, if this call must use it. A worker may patch itself after it has connected.
+fn gevent(py: Python<'_>) -> PyResult<Option<Bound<'_, PyModule>>> {
+    static MODULES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    if !MODULES.import(py, "sys", "modules")?.contains(intern!(py, "gevent.monkey"))? {
+        return Ok(None);
+    }
+    let module = py.import(intern!(py, "headwater._gevent"))?;
+    Ok(module.call_method0(intern!(py, "is_active"))?.is_truthy()?.then_some(module))
 }
 
 struct Wakeup(Notify);

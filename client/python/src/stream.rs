@@ -15,7 +15,7 @@ use crate::call::Kind;
 use crate::errors::Failure;
 use crate::process::Resource;
 use crate::results::{Item, Object, Output};
-use crate::runner::Runner;
+use crate::runner::{Runner, ready};
 use crate::source::Source;
 
 /// The methods of `Stream` and `AsyncStream`.
@@ -94,7 +94,7 @@ impl BaseStream {
 
     fn after_start<'py>(&self, py: Python<'py>, value: impl Output) -> Object<'py> {
         if !self.from_now {
-            return self.runner.ready(py, value);
+            return ready(py, self.runner.is_async, value);
         }
         let shared = self.shared.clone();
         self.runner.run(py, Kind::Stream, async move { shared.start().await.map(|()| value) })
@@ -200,6 +200,6 @@ impl AsyncStream {
     fn __aexit__(this: Bound<'_, Self>, _args: Py<PyTuple>) -> Object<'_> {
         let stream = this.as_super().get();
         stream.close();
-        stream.runner.ready(this.py(), ())
+        ready(this.py(), true, ())
     }
 }

@@ -3,12 +3,16 @@
 import itertools
 import multiprocessing
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
+from eventsourcing.application import Application
+from eventsourcing.domain import Aggregate
 from eventsourcing.persistence import IntegrityError, OperationalError, Tracking
-from eventsourcing_support import Counters, events, shop
+from eventsourcing.projection import Projection, ProjectionRunner
+from eventsourcing_support import Counters, events, settings, shop
 from local_cluster import Cluster, wait_until
 
 from headwater import ConflictError, UnknownOutcomeError
@@ -131,12 +135,40 @@ def with_short_timeout(cluster, aggregate, settle_timeout):
 
 
 def test_a_subscription_continues_after_an_outage(tmp_path):
-    with Cluster(tmp_path, replicas=0) as cluster, with_short_timeout(cluster, "a", 30).subscribe() as subscription:
+    with Cluster(tmp_path, replicas=0) as cluster, with_short_timeout(cluster, "a", 2).subscribe() as subscription:
         assert next(subscription).id == 1
         with cluster.outage(), pytest.raises(OperationalError):
             next(subscription)
         shop(cluster).application_recorder().insert_events(events("a", 2))
         assert next(subscription).id == 2
+
+
+@pytest.mark.parametrize("is_processing", [False, True])
+def test_a_projection_runner_outlives_an_outage(tmp_path, is_processing):
+    received, proceed = threading.Event(), threading.Event()
+
+    class Counting(Projection):
+        name = "counting"
+
+        def process_event(self, domain_event, tracking):
+            received.set()
+            proceed.wait(60)
+            self.view.increment("events", tracking)
+
+    with Cluster(tmp_path, replicas=0) as cluster:
+        app = Application(settings(cluster, "test/"))
+        view = shop(cluster).datastore.client.watch("test/counting/view/events")
+        env = settings(cluster, "test/", PERSISTENCE_TIMEOUT="3")
+        with ProjectionRunner(application_class=Application, projection_class=Counting, view_class=Counters, env=env):
+            if is_processing:
+                app.save(Aggregate())
+                assert received.wait(60)
+            with cluster.outage():
+                proceed.set()
+                time.sleep(4)
+            app.save(Aggregate())
+            expected = [b"1", b"2"] if is_processing else [b"1"]
+            assert [view.next(30).data for _ in expected] == expected
 
 
 def test_a_frozen_rw(own_cluster):

@@ -28,21 +28,77 @@ def script(request, cluster, prefix):
     return lambda body: run(dedent(prelude) + dedent(body))
 
 
-def test_a_forked_child_connects_again_and_leaves_its_parent_intact(script):
+def test_a_forked_child_reconnects_and_leaves_its_parent_intact(script):
     output = script("""
         warnings.simplefilter("ignore", DeprecationWarning)
+        once, awaited, unused = client.with_request_id(shard), asyncio.run(connect(hw.AsyncClient)), connect()
+        first = once.append(shard, b"once")
         with client, client.watch_next(shard) as watch:
             if os.fork() == 0:
-                for call in (lambda: client.head(shard), lambda: client.append(shard, b""), watch.next):
-                    try:
-                        call()
-                    except hw.ClosedError as error:
-                        print("fork" in str(error))
-                connect().append(shard, b"child")
+                try:
+                    watch.next()
+                except hw.ClosedError as error:
+                    assert "fork" in str(error)
+                unused.close()
+                assert client.position >= first.lsn and once.append(shard, b"once") == first
+                assert client.append(shard, b"same").lsn == once.position
+                if os.fork() == 0:
+                    client.append(shard, b"same")
+                else:
+                    assert os.wait()[1] == 0
+                assert client.head(shard).seqno == asyncio.run(awaited.head(shard)).seqno == 2
                 sys.exit()
-            print(os.wait()[1], next(watch).data, client.append(shard, b"").seqno, client.head(shard).seqno)
+            # With an inherited request id, this would count as a repetition of the child's append.
+            print(os.wait()[1], next(watch).data, client.append(shard, b"same").seqno, unused.head(shard).seqno)
     """)
-    assert output == "True\n" * 3 + "0 b'child' 1 1\n"
+    assert output == "0 b'same' 3 3\n"
+
+
+def test_a_forked_childs_clients_share_one_new_replica(cluster, prefix):
+    source = f"""
+        import asyncio, os, warnings, headwater as hw
+        warnings.simplefilter("ignore", DeprecationWarning)
+        options = hw.ReplicaOptions(prefixes=[{prefix!r}])
+        client = asyncio.run(hw.AsyncClient.connect({cluster.nodes}, timeout=30, replica=options))
+        session = client.session()
+        asyncio.run(client.head({prefix!r}))
+        async def blocks_the_loop():
+            client.replica_status()
+        async def work():
+            await asyncio.gather(client.head({prefix!r}), blocks_the_loop(), session.head({prefix!r}))
+        if os.fork() == 0:
+            asyncio.run(work())
+        else:
+            os.wait()
+        status = client.replica_status()
+        print(status.local_reads + status.remote_reads)
+    """
+    assert run(dedent(source)) == "2\n1\n"
+
+
+def test_under_gevent_a_wait_suspends_only_its_greenlet(script):
+    output = script("""
+        warnings.simplefilter("ignore")
+        import gevent, gevent.monkey
+        gevent.monkey.patch_all(ssl=False)
+        watch = client.watch(shard)
+        def follow(stream):
+            try:
+                return stream.next(30).data
+            except hw.ClosedError:
+                return "inherited"
+        with gevent.Timeout(0.05, False):
+            watch.next(30)
+        followers = [gevent.spawn(follow, stream) for stream in (watch, client.watch(shard))]
+        gevent.sleep(0.05)
+        if (child := os.fork()) == 0:
+            gevent.joinall([gevent.spawn(client.append, shard, b"x") for _ in range(50)], raise_error=True)
+        else:
+            assert os.waitpid(child, 0)[1] == 0
+        print([follower.get() for follower in followers], len(client.scan(shard)))
+        assert sum(len(batch.changes) for batch in client.feed(shard, follow=False)) == 50
+    """)
+    assert output == "['inherited', 'inherited'] 50\n[b'x', b'x'] 50\n"
 
 
 def test_ctrl_c_interrupts_waits_and_loops(script):

@@ -36,6 +36,10 @@ impl ClusterPin {
         self.id.get_or_init(|| id);
     }
 
+    pub(crate) fn get(&self) -> Option<Uuid> {
+        self.id.get().copied()
+    }
+
     /// Whether a cluster is pinned, and has this id.
     pub(super) fn is(&self, id: Option<Uuid>) -> bool {
         id.is_some() && self.id.get() == id.as_ref()

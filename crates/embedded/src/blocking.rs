@@ -43,7 +43,7 @@ impl Replica {
             Builder::new_multi_thread().worker_threads(1).thread_name("headwater-client"),
         )?;
         let session =
-            background.block_on(open::open(options, replica, Executor::Readers(readers.clone())))?;
+            background.block_on(open::open(None, options, replica, Executor::Readers(readers.clone())))?;
         Ok(Replica(ProcessLocal::new(Inner { session, readers, background })))
     }
 

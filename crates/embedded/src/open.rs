@@ -25,13 +25,17 @@ const RW_POLL: Duration = Duration::from_millis(150);
 const PROGRESS_POLL: Duration = Duration::from_millis(5);
 
 pub(crate) async fn open(
+    client: Option<Client>,
     options: Options,
     replica: ReplicaOptions,
     executor: Executor,
 ) -> Result<Session, OpenError> {
     let shared = Arc::new(Shared::new(replica, options.deadline)?);
     fork::detect_forks().map_err(OpenError::unavailable)?;
-    let client = Client::connect(options.clone()).await?;
+    let client = match client {
+        Some(client) => client,
+        None => Client::connect(options.clone()).await?,
+    };
     let (addresses, rw, report) = find_rw(&client, options.deadline).await?;
     let ReplicaOptions { name, rdma, .. } = shared.options.clone();
     let rdma = if rdma == "auto" && options.identity.uses_tls() { "off".into() } else { rdma };

@@ -23,7 +23,17 @@ impl Replica {
     ///
     /// It fails after [`Options::deadline`] without progress, so a large copy may take longer.
     pub async fn open(options: Options, replica: ReplicaOptions) -> Result<Replica, OpenError> {
-        let session = open::open(options, replica, Executor::Application(Handle::current())).await?;
+        Replica::open_on(None, options, replica).await
+    }
+
+    /// Like [`Replica::open`], with a client that was created with `options`.
+    #[doc(hidden)]
+    pub async fn open_on(
+        client: Option<Client>,
+        options: Options,
+        replica: ReplicaOptions,
+    ) -> Result<Replica, OpenError> {
+        let session = open::open(client, options, replica, Executor::Application(Handle::current())).await?;
         Ok(Replica(ProcessLocal::new(session)))
     }
 
@@ -54,7 +64,9 @@ impl Replica {
         self.0.get()
     }
 
-    fn with_client(&self, derive: impl FnOnce(&Client) -> Client) -> Replica {
+    /// A handle with another session or other write options. `derive` must return a client of the same cluster.
+    #[doc(hidden)]
+    pub fn with_client(&self, derive: impl FnOnce(&Client) -> Client) -> Replica {
         Replica(self.0.map(|session| Session { client: derive(&session.client), ..session.clone() }))
     }
 

@@ -82,6 +82,19 @@ impl Identity {
         Ok(self)
     }
 
+    /// A copy that shares no lock with this one. In a forked child, a lock that another thread held stays locked.
+    #[doc(hidden)]
+    pub fn unshared(&self) -> Identity {
+        let mut copy = self.clone();
+        if let Some(User { secret: Secret::File(file), .. }) = &mut copy.user {
+            *file = Arc::new(file.unshared());
+        }
+        if let Some(tls) = &mut copy.tls {
+            Arc::make_mut(tls).resumption = Default::default();
+        }
+        copy
+    }
+
     /// Whether connections use TLS.
     pub fn uses_tls(&self) -> bool {
         self.tls.is_some()

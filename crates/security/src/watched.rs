@@ -17,7 +17,7 @@ type Read<T> = dyn Fn() -> Result<T, SecurityError> + Send + Sync;
 /// A value that is reloaded when its files change. If a reload fails, the previous value stays in use.
 pub(crate) struct Watched<T> {
     files: Vec<PathBuf>,
-    read: Box<Read<T>>,
+    read: Arc<Read<T>>,
     seen: Mutex<Seen<T>>,
 }
 
@@ -44,7 +44,14 @@ impl<T> Watched<T> {
         let stamps = stamps(&files);
         let seen =
             Seen { value: Arc::new(read()?), stamps, error: None, generation: 0, polled: Instant::now() };
-        Ok(Watched { files, read: Box::new(read), seen: Mutex::new(seen) })
+        Ok(Watched { files, read: Arc::new(read), seen: Mutex::new(seen) })
+    }
+
+    /// A copy with its own lock.
+    pub(crate) fn unshared(&self) -> Watched<T> {
+        let seen = self.seen.lock();
+        let seen = Seen { value: seen.value.clone(), stamps: seen.stamps.clone(), error: None, ..*seen };
+        Watched { files: self.files.clone(), read: self.read.clone(), seen: seen.into() }
     }
 
     pub(crate) fn get(&self) -> Arc<T> {

@@ -1,6 +1,5 @@
 """An application's connection, and reads that span several responses."""
 
-import os
 from collections.abc import Callable, Iterator
 from weakref import WeakValueDictionary
 
@@ -18,23 +17,18 @@ class HeadwaterDatastore:
     """The shards of one application or view, all under `prefix`."""
 
     @translated
-    def __init__(self, connect: Callable[[], Client], prefix: str, settle_timeout: float) -> None:
+    def __init__(self, connect: Callable[[], Client], prefix: str, settle_timeout: float, timeout: float = 5) -> None:
         self.prefix = prefix
         self.settle_timeout = settle_timeout
-        self._connect = connect
+        self.timeout = timeout
         self._client = connect()
-        self._pid = os.getpid()
         self._closed = False
         self._subscriptions: WeakValueDictionary[int, Subscription[ApplicationRecorder]] = WeakValueDictionary()
 
     @property
     def client(self) -> Client:
-        """This process's client. A forked worker connects at its first use."""
         if self._closed:
             raise InterfaceError("the application is closed")
-        if self._pid != os.getpid():
-            self._client = self._connect()
-            self._pid = os.getpid()
         return self._client
 
     def stop_at_close(self, subscription: Subscription[ApplicationRecorder]) -> None:

@@ -87,7 +87,7 @@ def _open(env: Environment) -> HeadwaterDatastore:
             raise InfrastructureFactoryError(f"{error}; check {', '.join(given)}") from error
 
     prefix += f"{env.name.lower() or 'default'}/"
-    return HeadwaterDatastore(connect, prefix, _seconds(env, "PERSISTENCE_SETTLE_TIMEOUT", "30"))
+    return HeadwaterDatastore(connect, prefix, _seconds(env, "PERSISTENCE_SETTLE_TIMEOUT", "30"), timeout)
 
 
 def _seconds(env: Environment, key: str, default: str) -> float:

@@ -55,6 +55,9 @@ def _shard(datastore: HeadwaterDatastore, application_name: str) -> str:
 
 
 class _TrackingWrite(Write):
+    # An error would end its `ProjectionRunner`.
+    waits_for_cluster = True
+
     def __init__(
         self, datastore: HeadwaterDatastore, tracking: Tracking, update: Callable[[Commit], object] | None
     ) -> None:

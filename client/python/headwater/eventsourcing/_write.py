@@ -19,6 +19,9 @@ from ._format import SEQNO_MAX
 
 
 class Write(ABC):
+    # Whether it is also retried during an outage if it certainly had no effect.
+    waits_for_cluster = False
+
     def __init__(self, datastore: HeadwaterDatastore) -> None:
         self.datastore = datastore
         self.id = secrets.token_hex(8)
@@ -47,7 +50,8 @@ class Write(ABC):
                 if isinstance(error, ConflictError):
                     retry = not error.deleted
                 else:
-                    retry = unknown and isinstance(error, UnknownOutcomeError | UnavailableError)
+                    is_transient = isinstance(error, UnknownOutcomeError | UnavailableError)
+                    retry = is_transient and (unknown or self.waits_for_cluster)
                 if not retry or (pause and time.monotonic() > deadline):
                     if unknown:
                         raise UnsettledWriteError(
