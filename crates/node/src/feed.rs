@@ -82,7 +82,7 @@ impl<S: FeedSource> View<S> {
 /// A window's unsent changes, and what they are charged to.
 struct Unsent {
     sorted: Sorted,
-    _charge: BufferCharge,
+    charge: BufferCharge,
     _share: Option<Share>,
 }
 
@@ -121,9 +121,12 @@ impl<S: FeedSource> Feed<S> {
     }
 
     fn next_batch(&mut self) -> Option<Reply> {
-        let (sorted, lineage) = (&mut self.unsent.as_mut()?.sorted, &self.view.lineage);
+        let (Unsent { sorted, charge, .. }, lineage) = (self.unsent.as_mut()?, &self.view.lineage);
         let count = batch_len(sorted.changes.make_contiguous(), lineage, batch_bytes(&self.account));
         let (changes, gap) = (Vec::from_iter(sorted.changes.drain(..count)), sorted.gap.take());
+        // The endpoint charges the batch, and there may be no room to charge a large commit twice.
+        let memory: u64 = changes.iter().map(change_memory).sum();
+        charge.set(charge.bytes().saturating_sub(memory.saturating_sub(BATCH_BYTES_MAX)));
         (self.delivered.accepted, self.delivered.seen) = (sorted.end.accepted, sorted.end.seen);
         let passed = match changes.last().filter(|_| !sorted.changes.is_empty()) {
             Some(last) => last.lsn(),
@@ -154,8 +157,7 @@ fn batch_len(changes: &[FeedChange], lineage: &Lineage, memory_max: u64) -> usiz
     count
 }
 
-/// Reads the next range of changes, after waiting for one if the reader is idle. An [`Effort::Short`] read runs on the
-/// session thread, and any other on a pool thread (O4).
+/// Reads the next range of changes. It waits for one if the reader is idle, and for memory if that is short.
 async fn read(
     mut reader: Reader,
     log: Arc<ShardLog>,
@@ -165,20 +167,59 @@ async fn read(
         changed(watches).await;
         pace().await;
     }
+    let mut charge = account.charge();
+    loop {
+        let attempt;
+        (reader, attempt) = try_read(reader, &log, account.clone(), charge).await?;
+        let bytes = match attempt {
+            Attempt::Read(unsent) => return Ok((reader, unsent)),
+            Attempt::Needs(bytes) => bytes,
+        };
+        charge = account.charge();
+        Box::pin(charge.wait_for(bytes)).await.map_err(io::Error::other)?;
+        pace().await;
+    }
+}
+
+enum Attempt {
+    Read(Option<Unsent>),
+    /// The reader has not advanced, and must wait for this much memory.
+    Needs(u64),
+}
+
+/// An [`Effort::Short`] read runs on the session thread, and any other on a pool thread (O4).
+async fn try_read(
+    mut reader: Reader,
+    log: &ShardLog,
+    account: Account,
+    mut charge: BufferCharge,
+) -> io::Result<(Reader, Attempt)> {
     log.ready().await;
-    let (effort, mut charge) = (reader.effort(), account.charge());
+    let effort = reader.effort();
     let tier = match effort {
         _ if reader.may_need_archive() => Tier::Archive,
         Effort::Disk => Tier::Disk,
         _ => Tier::Memory,
     };
     let read = move |memory_max, mut share: Option<Share>, progress: &dyn Fn() -> io::Result<()>| {
-        let mut meter = |bytes| progress().and_then(|()| charge.raise_to(bytes).map_err(io::Error::other));
-        let Some(sorted) = reader.read(effort, memory_max, &mut meter)? else { return Ok((reader, None)) };
-        meter(sorted.memory)?;
+        let mut refused = None;
+        let mut meter = |bytes| {
+            progress()?;
+            charge.admit_reply(bytes).inspect_err(|_| refused = Some(bytes)).map_err(io::Error::other)
+        };
+        let sorted = match (reader.read(effort, memory_max, &mut meter), refused) {
+            (Ok(Some(sorted)), _) => sorted,
+            (Ok(None), _) => return Ok((reader, Attempt::Read(None))),
+            // Other clients have taken the room meanwhile, and a smaller window will do.
+            (Err(_), Some(bytes)) if bytes <= memory_max => {
+                return Ok((reader, Attempt::Needs(bytes.min(BATCH_BYTES_MAX))));
+            }
+            (Err(_), Some(bytes)) => return Ok((reader, Attempt::Needs(bytes))),
+            (Err(error), None) => return Err(error),
+        };
         charge.set(sorted.memory);
         share.iter_mut().for_each(|share| share.shrink_to(sorted.memory));
-        Ok((reader, Some(Unsent { sorted, _charge: charge, _share: share })))
+        Ok((reader, Attempt::Read(Some(Unsent { sorted, charge, _share: share }))))
     };
     let wanted = match effort {
         Effort::Short => return read(batch_bytes(&account), None, &|| Ok(())),

@@ -117,6 +117,9 @@ impl Host {
         }
         // Binding on this runtime does not tie connections to it: a socket belongs to the runtime that accepts it.
         let endpoints = listener.block_on(Endpoints::open(&common, &guard, listen, &address))?;
+        if let Some(users) = guard.users.clone().filter(|_| common.users.is_some()) {
+            listener.spawn(security::revoke_outdated(users));
+        }
         let stop = Stop::default();
         let signalled =
             control.block_on(async { terminated() }).map_err(failed("cannot install signal handlers"))?;

@@ -31,7 +31,7 @@
 //! ```
 //!
 //! Everything that grows with clients is charged to it, through one [`Account`] per connection. Accounts above
-//! 256 KiB leave an eighth of the budget to smaller ones.
+//! 256 KiB leave an eighth of the budget to smaller ones. Connections leave a quarter of `buffers` to requests.
 //!
 //! # Bounds beyond the quota
 //!
@@ -63,7 +63,7 @@ use parking_lot::Mutex;
 
 pub use admission::{Demand, Frees};
 pub use allocator::configure_allocator;
-pub use clients::{Account, BufferCharge};
+pub use clients::{Account, BufferCharge, SocketMeter};
 pub use limits::Limits;
 pub use loading::Loading;
 pub use plan::{Needs, Plan, Quota};
@@ -82,6 +82,11 @@ struct Shared {
     plan: Plan,
     /// The sum of all [`Account`]s' billed bytes.
     buffered: AtomicU64,
+    /// The parts of that sum for the connections' fixed costs, and for their sockets' buffers.
+    fixed: AtomicU64,
+    in_kernel: AtomicU64,
+    open: clients::Open,
+    waiting: clients::Waiting,
     evictable: clients::Evictable,
     feeds: Arc<crate::feed::Pool>,
     reclaimer: Reclaimer,

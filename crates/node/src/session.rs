@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::memory::{Account, BufferCharge, Memory};
+use crate::memory::{Account, BufferCharge, Memory, SocketMeter};
 use crate::{Handled, Service, Stop, pace};
 use deferred::Deferred;
 pub use head_run::HeadRun;
@@ -126,12 +126,14 @@ impl<S: Service> Session<S> {
         self.lane = lane;
         match stream {
             Stream::Plain(stream) => {
+                let mut meter = SocketMeter::new(stream, false, &self.account);
                 let (reader, writer) = stream.split();
-                self.serve(reader, writer, false, stop.clone()).await
+                self.serve(reader, writer, Some(&mut meter), false, stop.clone()).await
             }
             Stream::Encrypted(stream) => {
+                let mut meter = SocketMeter::new(stream.get_ref().0, true, &self.account);
                 let (reader, writer) = tokio::io::split(stream);
-                self.serve(reader, writer, true, stop.clone()).await
+                self.serve(reader, writer, Some(&mut meter), true, stop.clone()).await
             }
         }
     }
@@ -146,6 +148,7 @@ impl<S: Service> Session<S> {
         &mut self,
         mut reader: impl AsyncRead + Unpin,
         mut writer: impl AsyncWrite + Unpin,
+        mut meter: Option<&mut SocketMeter>,
         buffers: bool,
         stop: Stop,
     ) -> io::Result<()> {
@@ -155,8 +158,12 @@ impl<S: Service> Session<S> {
         let mut stall_at = Instant::now() + stall_max;
         let (mut quiet_at, mut close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
         let mut was_busy = false;
-        // `FuturesUnordered` polls the signal only after a wake-up, instead of in every iteration.
-        let mut stopped: FuturesUnordered<_> = [stop.stopped()].into_iter().collect();
+        let account = self.account.clone();
+        // `FuturesUnordered` polls a signal only after a wake-up, instead of in every iteration.
+        let mut stopped = FuturesUnordered::from_iter([
+            stop.stopped().left_future(),
+            account.closed().map(drop).right_future(),
+        ]);
 
         loop {
             let taken = self.take().await;
@@ -187,6 +194,7 @@ impl<S: Service> Session<S> {
             // Do not evict a session while it prepares a request: the node causes that delay, not the client.
             let is_evictable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
             let is_served = self.is_idle() && !unsent;
+            let has_backlog = meter.as_ref().is_some_and(|meter| meter.has_backlog());
             tokio::select! {
                 biased;
                 // First, because the other branches may always be ready.
@@ -196,7 +204,11 @@ impl<S: Service> Session<S> {
                     (stall_max, stall_at) = (SHUTDOWN_GRACE, stall_at.min(close_at));
                 }
                 written = self.output.write_some(&mut writer), if unsent => {
-                    needs_flush = written? && buffers;
+                    let written = written?;
+                    needs_flush = written > 0 && buffers;
+                    if let Some(meter) = &mut meter {
+                        meter.wrote(written);
+                    }
                     let now = Instant::now();
                     (quiet_at, stall_at) = (now + QUIET, now + stall_max);
                     continue;
@@ -226,6 +238,7 @@ impl<S: Service> Session<S> {
                 () = until(stall_at), if unsent => {
                     return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
                 }
+                Some(error) = async { Some(meter.as_mut()?.stalled().await) }, if has_backlog => return Err(error),
                 error = self.account.evicted(unsent), if is_evictable => {
                     if !self.handle_eviction(&error) {
                         let _ = self.output.write_some(&mut writer).now_or_never();

@@ -27,6 +27,7 @@ pub fn stream_entries(
     let changes = log.watch(&shard);
     stream::unfold(Some((log, shard, account.clone(), changes, from)), move |state| async move {
         let (log, shard, account, mut changes, from) = state?;
+        let mut charge = account.charge();
         loop {
             log.ready_for(Some(&shard)).await;
             // When memory is short, the replies get smaller.
@@ -49,7 +50,7 @@ pub fn stream_entries(
                     // Boxed, so that it does not enlarge the future of every idle watch.
                     let entries = Box::pin(async {
                         let _guard = account.cold_read_lock().await;
-                        read_cold(&log, *read, &account, scan.bounds.lsn).await
+                        read_cold(&log, *read, &account, scan.bounds.lsn, true).await
                     });
                     (scan.entries, metas) = match entries.await {
                         Ok(entries) if entries.is_empty() => continue,
@@ -57,6 +58,15 @@ pub fn stream_entries(
                         Err(error) => return Some((error.into(), None)),
                     };
                     metas.retain(|_| with_meta);
+                } else if let bytes @ 1.. = scan.entries.iter().map(|entry| entry.data.len() as u64).sum()
+                    && charge.admit_reply(bytes).is_err()
+                {
+                    // The log may drop the entries during the wait, and they would then have no charge.
+                    drop((scan, metas));
+                    if let Err(error) = Box::pin(charge.wait_for(bytes)).await {
+                        return Some((error.into(), None));
+                    }
+                    continue;
                 }
                 if let Some(last) = scan.entries.last() {
                     let next = last.seqno.next().map(|next| (log, shard, account, changes, next));

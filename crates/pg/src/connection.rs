@@ -11,6 +11,7 @@ mod row;
 
 use std::io;
 
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_node::{Stop, pace};
 use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
@@ -104,8 +105,11 @@ impl Connection {
     /// Processes messages. Returns the fatal error to send, unless the client has left.
     async fn serve(&mut self) -> io::Result<Option<SqlError>> {
         // In a set of its own, a signal is polled only once it is ready. Each poll would take a lock that all sessions share.
-        let signal = |stop: Stop| async move { stop.stopped().await };
-        let mut stopped = FuturesUnordered::from_iter([signal(self.session.node.shared.stop.clone())]);
+        let signal = |stop: Stop| async move { stop.stopped().await }.left_future();
+        let account = self.wire.account.clone();
+        let closed = account.closed().map(drop).right_future();
+        let mut stopped =
+            FuturesUnordered::from_iter([signal(self.session.node.shared.stop.clone()), closed]);
         let mut awaits_role = false;
         loop {
             while let Some(incoming) = self.wire.take().await {
@@ -122,7 +126,7 @@ impl Connection {
                     return Ok(self.ends.take());
                 }
                 // Pipelined messages are not started.
-                if self.session.node.stop().is_stopped() && !self.owes_ready {
+                if self.session.node.is_stopping() && !self.owes_ready {
                     return Ok(Some(self.session.node.stopping()));
                 }
                 self.pause().await?;

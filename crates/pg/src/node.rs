@@ -114,10 +114,23 @@ impl Node {
         self.rw_role.as_ref().unwrap_or(&self.shared.stop)
     }
 
-    /// The error for [`Node::stop`].
+    /// Whether the session must end: at that signal, or because the node is closing this connection.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stop().is_stopped() || self.account.close_reason().is_some()
+    }
+
+    /// Fails if the node is closing this connection. One message can run for long, or wait for more input.
+    fn check_open(&self) -> Result<(), SqlError> {
+        self.account.close_reason().map_or(Ok(()), |_| Err(self.stopping()))
+    }
+
+    /// The error for [`Node::is_stopping`].
     pub(crate) fn stopping(&self) -> SqlError {
         if self.shared.stop.is_stopped() {
             return SqlError::new(sqlstate::STOPPING, "terminating connection due to administrator command");
+        }
+        if let Some(reason) = self.account.close_reason() {
+            return SqlError::new(sqlstate::STOPPING, format!("terminating connection because {reason}"));
         }
         SqlError::new(
             sqlstate::STOPPING,
@@ -172,6 +185,7 @@ impl Node {
 
     /// Checks only the role, for a statement whose shards are not known yet.
     pub(crate) fn permit_role(&self, role: Role) -> Result<(), SqlError> {
+        self.check_open()?;
         if self.principal.role >= role {
             return Ok(());
         }
@@ -223,6 +237,7 @@ impl Node {
 
     /// Executes a commit. The reply is never an error.
     async fn write(&mut self, commit: Commit, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
+        self.check_open()?;
         let reply = match self.shared.forwarder.clone() {
             Some(forwarder) => Box::pin(self.forward(&forwarder, commit, mode)).await?,
             None => self.write_here(commit, mode).await?,
@@ -264,6 +279,7 @@ impl Node {
             response = response => Ok(response),
             () = self.cancel.requested() => Err(cancelled()),
             () = self.stop().stopped() => Err(self.stopping()),
+            _ = self.account.closed() => Err(self.stopping()),
         }
     }
 

@@ -88,6 +88,7 @@ pub(crate) async fn welcome(
         Err(error) => return Ok(Err(error)),
     };
 
+    wire.account.close_if_revoked(&context.guard, &principal);
     let (id, secret, cancellable) = context.sessions.cancellable();
     let database =
         startup.parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&user).clone();

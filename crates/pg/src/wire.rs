@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use headwater_node::Stop;
-use headwater_node::memory::{Account, BufferCharge};
+use headwater_node::memory::{Account, BufferCharge, SocketMeter};
 use headwater_node::pace;
 use headwater_protocol::Error;
 use pgwire::messages::PgWireBackendMessage;
@@ -39,6 +39,7 @@ const QUIET: Duration = Duration::from_millis(50);
 ///
 /// Invariant: every wait for the client is in [`Wire::read`] or [`Wire::flush`], and ends if the account is evicted.
 pub(crate) struct Wire {
+    meter: SocketMeter,
     socket: MaybeTls,
     input: Input,
     pub(crate) out: BytesMut,
@@ -66,7 +67,12 @@ impl Wire {
         account: Account,
     ) -> Wire {
         let (input, out_charge) = (Input::new(input, &account), account.charge());
-        Wire { socket, input, out: BytesMut::new(), out_charge, message_bytes_max, account, stop }
+        let meter = match &socket {
+            MaybeTls::Plain(socket) => SocketMeter::new(socket, false, &account),
+            MaybeTls::Tls(tls) => SocketMeter::new(tls.get_ref().0, true, &account),
+            _ => unreachable!("the listener accepts only TCP"),
+        };
+        Wire { meter, socket, input, out: BytesMut::new(), out_charge, message_bytes_max, account, stop }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -85,8 +91,8 @@ impl Wire {
 
     /// Waits for more input. Returns false at its end. Cancel-safe.
     pub(crate) async fn read(&mut self) -> io::Result<bool> {
-        if self.out.is_empty() {
-            self.shrink_out(IDLE_BYTES);
+        if self.out.is_empty() && self.out_charge.bytes() > 0 {
+            self.shrink_out(if self.account.is_short() { 0 } else { IDLE_BYTES });
         }
         let is_large = self.input.is_within_long();
         if is_large {
@@ -97,6 +103,7 @@ impl Wire {
         tokio::select! {
             biased;
             read = self.socket.read_buf(&mut room) => Ok(read? > 0),
+            error = self.meter.stalled() => Err(error),
             why = self.account.evicted(false) => Err(io::Error::other(why)),
             () = async { sleep(STALL_MAX).await }, if is_large => Err(io::ErrorKind::TimedOut.into()),
         }
@@ -192,16 +199,18 @@ impl Wire {
         let sends = async {
             while !self.out.is_empty() {
                 let step = &self.out[..self.out.len().min(STEP_BYTES)];
-                match timeout(STALL_MAX, self.socket.write(step)).await?? {
-                    0 => return Err(io::ErrorKind::WriteZero.into()),
-                    sent => self.out.advance(sent),
+                let sent = unless_stalled(&mut self.meter, self.socket.write(step)).await?;
+                if sent == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
                 }
+                self.out.advance(sent);
+                self.meter.wrote(sent);
                 if !self.out.is_empty() {
                     pace().await;
                 }
             }
             // TLS may still hold some of it.
-            timeout(STALL_MAX, self.socket.flush()).await?
+            unless_stalled(&mut self.meter, self.socket.flush()).await
         };
         let leaves = async {
             self.stop.stopped().await;
@@ -235,6 +244,18 @@ impl Wire {
             Ok(())
         };
         timeout(grace, closes).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    }
+}
+
+async fn unless_stalled<T>(
+    meter: &mut SocketMeter,
+    write: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    tokio::select! {
+        biased;
+        written = write => written,
+        error = meter.stalled() => Err(error),
+        () = async { sleep(STALL_MAX).await } => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
@@ -292,6 +313,10 @@ mod tests {
         tokio::try_join!(wire.flush(), client.read_exact(&mut received)).unwrap();
         assert!(memory.client_bytes().0 > idle);
         assert!(timeout(QUIET, wire.read()).await.is_err());
+        // The kernel keeps the response until the client's acknowledgement, which can be delayed.
+        while wire.meter.has_backlog() {
+            assert!(timeout(QUIET, wire.read()).await.is_err());
+        }
         assert_eq!(memory.client_bytes().0, idle);
         assert!(!wire.out.try_reclaim(IDLE_BYTES + 1));
     }

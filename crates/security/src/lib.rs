@@ -25,6 +25,8 @@ mod tls_error;
 mod watched;
 mod wire;
 #[cfg(feature = "server")]
+mod access;
+#[cfg(feature = "server")]
 mod expiry;
 #[cfg(feature = "server")]
 mod grant;
@@ -37,6 +39,8 @@ mod tls;
 #[cfg(feature = "server")]
 mod users;
 
+#[cfg(feature = "server")]
+pub use access::Access;
 #[allow(deprecated)]
 pub use compat::{GreetingError, greet, greet_blocking};
 #[cfg(feature = "server")]

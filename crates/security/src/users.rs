@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use headwater_protocol::text::Name;
+use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramSecret;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::warn;
 
+use crate::access::Tracked;
 use crate::grant::Grant;
 use crate::secret::{bom_variant, cluster_secrets};
 use crate::watched::Watched;
@@ -26,6 +28,7 @@ pub struct Users {
     listed: Option<Watched<BTreeMap<String, User>>>,
     /// The cluster's nodes.
     node: Watched<User>,
+    pub(crate) tracked: Mutex<Tracked>,
 }
 
 /// One entry of the users file.
@@ -69,7 +72,7 @@ impl Users {
         });
         let file = secret.to_owned();
         let node = Watched::open(vec![secret.into()], move || read_secret(&file))?;
-        Ok(Users { listed: listed.transpose()?, node })
+        Ok(Users { listed: listed.transpose()?, node, tracked: Mutex::default() })
     }
 
     /// A number that grows whenever the users or the cluster secret are reloaded. Cached credentials are valid only while it is unchanged.

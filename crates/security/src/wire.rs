@@ -1,6 +1,7 @@
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::Connection;
@@ -12,8 +13,10 @@ type Receive = fn(&TcpStream, &mut [u8]) -> io::Result<usize>;
 
 /// A blocking connection, with or without TLS. One thread may read while others write.
 pub struct Wire {
-    pub(crate) socket: TcpStream,
+    pub(crate) socket: Arc<TcpStream>,
     tls: Option<Box<Tls>>,
+    #[cfg(feature = "server")]
+    access: Option<Arc<crate::Access>>,
 }
 
 /// - Locked in this order: `taken` by who reads, `sending` by who writes; then `connection`, for no longer than it takes to encrypt or decrypt.
@@ -28,17 +31,40 @@ struct Tls {
 
 impl From<TcpStream> for Wire {
     fn from(socket: TcpStream) -> Wire {
-        Wire { socket, tls: None }
+        Wire::new(socket.into(), None)
     }
 }
 
 impl Wire {
+    fn new(socket: Arc<TcpStream>, tls: Option<Box<Tls>>) -> Wire {
+        Wire {
+            socket,
+            tls,
+            #[cfg(feature = "server")]
+            access: None,
+        }
+    }
+
+    /// Shuts the connection down if `access` is revoked.
+    #[cfg(feature = "server")]
+    pub fn set_access(&mut self, access: Arc<crate::Access>) {
+        let socket = Arc::downgrade(&self.socket);
+        access.on_revoke(move || drop(socket.upgrade().map(|socket| socket.shutdown(Shutdown::Both))));
+        self.access = Some(access);
+    }
+
+    /// The peer's access. A link that outlives this connection must end with it too.
+    #[cfg(feature = "server")]
+    pub fn access(&self) -> Option<Arc<crate::Access>> {
+        self.access.clone()
+    }
+
     /// Goes on by a connection of TLS that is past its handshake.
-    pub(crate) fn encrypted(socket: TcpStream, mut connection: Connection) -> Wire {
+    pub(crate) fn encrypted(socket: impl Into<Arc<TcpStream>>, mut connection: Connection) -> Wire {
         // What is written goes to the socket before the call returns.
         connection.set_buffer_limit(None);
         let (taken, sending) = Default::default();
-        Wire { socket, tls: Some(Box::new(Tls { connection: Mutex::new(connection), taken, sending })) }
+        Wire::new(socket.into(), Some(Box::new(Tls { connection: Mutex::new(connection), taken, sending })))
     }
 
     /// The underlying socket, for setting timeouts or polling.
@@ -74,7 +100,7 @@ impl Read for &Wire {
 impl Write for &Wire {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
-            None => (&self.socket).write(bytes),
+            None => self.socket().write(bytes),
             Some(tls) => tls.write(&self.socket, &[IoSlice::new(bytes)]),
         }
     }
@@ -287,7 +313,15 @@ mod tests {
         for written in [(&wire).write(b"x"), (&wire).write_vectored(&[IoSlice::new(b"x")])] {
             assert_eq!(written.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
         }
-        assert!(negotiate_blocking(wire.socket, "localhost:1", CLIENT, &trusted_server().0).is_err());
+        assert!(
+            negotiate_blocking(
+                Arc::into_inner(wire.socket).unwrap(),
+                "localhost:1",
+                CLIENT,
+                &trusted_server().0
+            )
+            .is_err()
+        );
         let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
         assert!(status.contains("SigPnd:\t0000000000000000"), "{status}");
     }

@@ -111,7 +111,7 @@ impl Reader {
     }
 
     /// Reads the next changes, with about `memory_max` unless one commit needs more. `None` means that it takes more than
-    /// `effort`. The log must be consistent and in format 3. Discard the reader after an error.
+    /// `effort`. The log must be consistent and in format 3. After an error, the reader has not advanced.
     pub fn read(&mut self, effort: Effort, memory_max: u64, meter: Meter<'_>) -> io::Result<Option<Sorted>> {
         // O1: read before the notes, so that they include every change up to it.
         let end = self.log.feed_end().unwrap_or_default();

@@ -296,9 +296,15 @@ impl Attacher {
             Export { id: region::PROGRESS, region: progress_region.clone(), access: Access::Write },
         ];
         let silence_max = self.welcome.lease() * SILENT_LEASES;
+        let access =
+            if let Stream::Tcp(wire) | Stream::Embedded(wire, _) = &stream { wire.access() } else { None };
         let link = self.link(stream, attach.transport, keeps, exports, silence_max, self.rdma_tos)?;
+        if let Some(access) = &access {
+            let link = Arc::downgrade(&link);
+            access.on_revoke(move || link.upgrade().iter().for_each(|link| link.close()));
+        }
         let shipper = self.shipper(hello, handshake_revision, attach, start, link, progress_region);
-        Ok((Shipper { is_embedded, ..shipper }, start))
+        Ok((Shipper { is_embedded, _access: access, ..shipper }, start))
     }
 
     /// Refuses an RO that cannot read the log's format.
@@ -416,6 +422,7 @@ impl Attacher {
             closing: self.closing.clone(),
             fence: self.fence.clone(),
             is_embedded: false,
+            _access: None,
         }
     }
 

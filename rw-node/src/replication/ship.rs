@@ -50,6 +50,8 @@ pub(crate) struct Shipper {
     /// With etcd: limits the RO's lease (E3).
     pub(crate) fence: Option<Arc<Fence>>,
     pub(crate) is_embedded: bool,
+    /// Closes the link if its user may no longer replicate.
+    pub(crate) _access: Option<Arc<headwater_security::Access>>,
 }
 
 impl Shipper {

@@ -3,11 +3,15 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_security::{Certificate, Guard, Identity, SecurityError, Users};
 use tracing::warn;
 
 use crate::config::{Anonymous, Common, ConfigError};
+
+/// How often the users file is checked on behalf of open connections.
+const USERS_POLL: Duration = Duration::from_secs(1);
 
 fn unusable(setting: &str) -> impl Fn(SecurityError) -> ConfigError {
     move |error| ConfigError(format!("{setting}: {error}"))
@@ -36,6 +40,15 @@ pub(super) fn open(common: &Common) -> Result<(Guard, Identity), ConfigError> {
         _ => return Err(ConfigError("tls_cert and tls_key: set both or neither".into())),
     };
     Ok((Guard { users, certificate }, identity))
+}
+
+/// Applies changes of the users file to open connections, until the runtime shuts down.
+pub(super) async fn revoke_outdated(users: Arc<Users>) {
+    loop {
+        tokio::time::sleep(USERS_POLL).await;
+        let users = users.clone();
+        let _ = tokio::task::spawn_blocking(move || users.revoke_outdated()).await;
+    }
 }
 
 /// Requires authentication on a listener that other hosts can reach.

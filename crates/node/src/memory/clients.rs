@@ -4,16 +4,20 @@
 //! runs short, the largest user loses: a growing account is refused, and much larger or idle ones are evicted for it.
 //! [`Ledger`] decides.
 
+mod closing;
 mod ledger;
+mod socket;
+mod waiting;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use headwater_protocol::Error;
+use headwater_security::Access;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -21,6 +25,8 @@ use tracing::warn;
 use super::Memory;
 use crate::feed::Pool;
 use ledger::{CONNECTION_BYTES, Ledger, Use};
+pub use socket::SocketMeter;
+pub(super) use waiting::Waiting;
 
 /// After this much is released at once, the allocator may hold memory that is worth returning.
 const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
@@ -37,12 +43,19 @@ const UNREAD_MAX: Duration = Duration::from_secs(5);
 /// Lock order: an account's `balance`, then this.
 pub(super) type Evictable = Mutex<BTreeMap<usize, (Arc<Candidate>, Instant)>>;
 
+/// The accounts that can be [closed](Account::closed), oldest first.
+pub(super) type Open = Mutex<BTreeMap<u64, Arc<Candidate>>>;
+
 /// The part of an account that other connections use to select it for eviction, and to notify it.
 #[derive(Default)]
 pub(super) struct Candidate {
     /// A copy of [`Balance::billed`]. An evicting thread may hold its own `balance` lock, so it must not take another.
     billed: AtomicU64,
+    /// A copy of [`Balance::extra`].
+    extra: AtomicU64,
     evicted: Notify,
+    close_reason: OnceLock<&'static str>,
+    closed: Notify,
 }
 
 /// The memory of one connection. Clones refer to the same account.
@@ -54,6 +67,11 @@ struct Shared {
     memory: Memory,
     balance: Mutex<Balance>,
     candidate: Arc<Candidate>,
+    /// Its key in [`Open`].
+    key: Option<u64>,
+    access: OnceLock<Arc<Access>>,
+    /// Whether its [`SocketMeter`] has a charge.
+    has_backlog: AtomicBool,
     exclusive: tokio::sync::Mutex<()>,
     cold_read_lock: tokio::sync::Mutex<()>,
 }
@@ -62,13 +80,15 @@ struct Shared {
 struct Balance {
     /// The sum of the account's charges.
     bytes: u64,
+    /// Its fixed cost beyond [`CONNECTION_BYTES`].
+    extra: u64,
     /// Since when it has been [large](Use::Large).
     large_since: Option<Instant>,
 }
 
 impl Balance {
     fn billed(&self) -> u64 {
-        ledger::billed(self.bytes)
+        ledger::billed(self.bytes).saturating_add(self.extra)
     }
 }
 
@@ -81,14 +101,19 @@ pub struct BufferCharge {
 impl Memory {
     /// Opens the account of a new connection, unless there is no memory for one.
     pub fn account(&self) -> Result<Account, Error> {
-        self.take(CONNECTION_BYTES, CONNECTION_BYTES, Use::Connection)?;
-        Ok(self.opened())
+        self.take_fixed(CONNECTION_BYTES)?;
+        let mut open = self.0.open.lock();
+        let key = open.last_key_value().map_or(0, |(newest, _)| newest + 1);
+        let account = self.opened(Some(key));
+        open.insert(key, account.0.candidate.clone());
+        Ok(account)
     }
 
     /// Like [`Memory::account`], for connections whose number is small and bounded otherwise.
     pub fn reserved_account(&self) -> Account {
         self.0.buffered.fetch_add(CONNECTION_BYTES, Relaxed);
-        self.opened()
+        self.0.fixed.fetch_add(CONNECTION_BYTES, Relaxed);
+        self.opened(None)
     }
 
     /// The memory that is charged to clients, and the most that can be at the current usage.
@@ -96,18 +121,38 @@ impl Memory {
         (self.0.buffered.load(Relaxed), self.ledger().budget())
     }
 
-    fn opened(&self) -> Account {
+    fn opened(&self, key: Option<u64>) -> Account {
         Account(Arc::new(Shared {
             memory: self.clone(),
             balance: Mutex::default(),
-            candidate: Arc::default(),
+            candidate: Arc::new(Candidate { billed: CONNECTION_BYTES.into(), ..Candidate::default() }),
+            key,
+            access: OnceLock::new(),
+            has_backlog: false.into(),
             exclusive: Default::default(),
             cold_read_lock: Default::default(),
         }))
     }
 
     fn ledger(&self) -> Ledger {
-        Ledger::new(self.plan(), self.0.reclaimer.stored())
+        Ledger::new(self.plan(), self.0.reclaimer.stored(), self.0.fixed.load(Relaxed))
+    }
+
+    /// Like [`Memory::take`], for memory that a connection holds until it ends.
+    fn take_fixed(&self, bytes: u64) -> Result<(), Error> {
+        let taken = if self.0.fixed.fetch_add(bytes, Relaxed) + bytes > self.ledger().fixed_max() {
+            Err(Error::Overloaded(
+                "the node has no memory for another connection or stream; use another node".into(),
+            ))
+        } else {
+            self.take(bytes, CONNECTION_BYTES, Use::Connection)
+        };
+        taken.inspect_err(|_| _ = self.0.fixed.fetch_sub(bytes, Relaxed))
+    }
+
+    fn release(&self, bytes: u64) {
+        self.0.buffered.fetch_sub(bytes, Relaxed);
+        self.0.waiting.wake_one();
     }
 
     /// Adds `more` bytes to the node's sum, for an account that is then billed `total`. If other accounts are in the
@@ -133,9 +178,10 @@ impl Memory {
 
     /// Evicts accounts if the budget is overdrawn, by small requests or because stored data has taken memory back.
     pub(super) fn evict_overdraft(&self) {
-        let (sum, budget) = self.client_bytes();
-        if sum > budget {
-            self.evict(sum - budget, 0);
+        let (sum, limit) =
+            (self.0.buffered.load(Relaxed), self.ledger().overdrawn_above(self.0.in_kernel.load(Relaxed)));
+        if sum > limit {
+            self.evict(sum - limit, 0);
         }
     }
 
@@ -176,6 +222,18 @@ impl Account {
         &self.0.memory.0.feeds
     }
 
+    /// Bills the connection `extra` bytes more than a plain one, until it ends. It fails like a new connection.
+    pub fn enlarge(&self, extra: u64) -> Result<(), Error> {
+        let mut balance = self.0.balance.lock();
+        if extra > balance.extra {
+            self.0.memory.take_fixed(extra - balance.extra)?;
+            balance.extra = extra;
+            self.0.candidate.extra.store(extra, Relaxed);
+            self.0.candidate.billed.store(balance.billed(), Relaxed);
+        }
+        Ok(())
+    }
+
     /// A charge of zero bytes.
     pub fn charge(&self) -> BufferCharge {
         BufferCharge { account: self.clone(), bytes: 0 }
@@ -185,6 +243,12 @@ impl Account {
     pub fn room(&self) -> u64 {
         let Shared { memory, balance, .. } = &*self.0;
         memory.ledger().room(memory.0.buffered.load(Relaxed), balance.lock().bytes)
+    }
+
+    /// Whether clients use over half of their budget. A connection then keeps no buffer for later.
+    pub fn is_short(&self) -> bool {
+        let (sum, budget) = self.0.memory.client_bytes();
+        sum > budget / 2
     }
 
     /// Completes when the node needs this account's memory; never for a small account. Cancel-safe.
@@ -210,18 +274,19 @@ impl Account {
         ))
     }
 
-    /// Replaces a charge of `from` bytes with one of `to`. Unless `forced`, an increase can fail.
-    fn change(&self, from: u64, to: u64, forced: bool) -> Result<(), Error> {
+    /// Replaces a charge of `from` bytes with one of `to`. `purpose` gives the use of an account of some size. Without
+    /// it, an increase cannot fail.
+    fn change(&self, from: u64, to: u64, purpose: Option<fn(u64) -> Use>) -> Result<(), Error> {
         let (memory, mut balance) = (&self.0.memory, self.0.balance.lock());
         let bytes = (balance.bytes - from).saturating_add(to);
-        let (before, after) = (balance.billed(), ledger::billed(bytes));
-        if after > before && forced {
+        let (before, after) = (balance.billed(), ledger::billed(bytes).saturating_add(balance.extra));
+        if let Some(purpose) = purpose.filter(|_| after > before) {
+            memory.take(after - before, after, purpose(after))?;
+        } else if after > before {
             memory.0.buffered.fetch_add(after - before, Relaxed);
             memory.evict_overdraft();
-        } else if after > before {
-            memory.take(after - before, after, Use::of(after))?;
         } else if after < before {
-            memory.0.buffered.fetch_sub(before - after, Relaxed);
+            memory.release(before - after);
             if before - after >= RECLAIMED_BYTES_MIN {
                 memory.request_reclaim();
             }
@@ -236,7 +301,12 @@ impl Account {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.memory.0.buffered.fetch_sub(self.balance.get_mut().billed(), Relaxed);
+        if let Some(key) = self.key {
+            self.memory.0.open.lock().remove(&key);
+        }
+        let balance = self.balance.get_mut();
+        self.memory.0.fixed.fetch_sub(CONNECTION_BYTES + balance.extra, Relaxed);
+        self.memory.release(balance.billed());
     }
 }
 
@@ -259,8 +329,13 @@ impl BufferCharge {
     /// with the error.
     #[inline]
     pub fn raise_to(&mut self, bytes: u64) -> Result<(), Error> {
+        self.raise_for(bytes, Use::of)
+    }
+
+    #[inline]
+    fn raise_for(&mut self, bytes: u64, purpose: fn(u64) -> Use) -> Result<(), Error> {
         if bytes > self.bytes {
-            self.account.change(self.bytes, bytes, false)?;
+            self.account.change(self.bytes, bytes, Some(purpose))?;
             self.bytes = bytes;
         }
         Ok(())
@@ -275,7 +350,7 @@ impl BufferCharge {
     /// as the response to a committed write. An overdraft evicts the largest accounts.
     #[inline]
     pub fn set(&mut self, bytes: u64) {
-        if bytes != self.bytes && self.account.change(self.bytes, bytes, true).is_ok() {
+        if bytes != self.bytes && self.account.change(self.bytes, bytes, None).is_ok() {
             self.bytes = bytes;
         }
     }

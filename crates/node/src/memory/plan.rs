@@ -14,7 +14,7 @@ const MIB: u64 = 1 << 20;
 const QUOTA_MIN: u64 = 64 << 10;
 /// The heap of an empty node, with the buffers for its WAL and checkpoints.
 const BASE_HEAP: u64 = 16 * MIB;
-/// The program's resident pages, and its socket buffers.
+/// The program's resident pages, and the socket buffers of replication. Those of clients are charged to them.
 const BASE_RESIDENT: u64 = 24 * MIB;
 /// The stacks of the threads outside the session runtime.
 const OTHER_STACKS: u64 = 16 * MIB;

@@ -99,6 +99,7 @@ impl Memory {
             reclaimer.stored.store(stored, Relaxed);
             reclaimer.peak.fetch_max(stored, Relaxed);
             self.evict_overdraft();
+            self.close_excess_connections();
             self.request_reclaim();
         }
     }
@@ -169,10 +170,10 @@ impl Memory {
         self.plan().limits.headroom().unwrap_or(u64::MAX).saturating_add(self.within_budget())
     }
 
-    /// The bytes charged to clients, capped at their budget. A lasting overdraft thus reduces the room for data.
+    /// The heap charged to clients, capped at their budget. A lasting overdraft thus reduces the room for data.
     fn within_budget(&self) -> u64 {
         let (charged, budget) = self.client_bytes();
-        charged.min(budget)
+        charged.saturating_sub(self.0.in_kernel.load(Relaxed)).min(budget)
     }
 
     /// The resident heap beyond the data and what is charged to clients.

@@ -15,11 +15,13 @@ const SLICE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const TIMED_OUT: &str = "timed out reading its history files";
 
 /// Executes a slice of `read`. Returns no entries if the shard has meanwhile lost the first one.
+/// If memory is short, it waits for a stream, and otherwise fails.
 pub(crate) async fn read_cold(
     log: &ShardLog,
     mut read: ColdRead,
     account: &Account,
     applied: Lsn,
+    is_stream: bool,
 ) -> Result<Vec<(Entry, PackedMeta)>, Error> {
     read.memory_max = read.memory_max.min((account.room() / 8).clamp(SLICE_BYTES.start, SLICE_BYTES.end));
     read.entry_bytes_max = read.memory_max;
@@ -27,7 +29,11 @@ pub(crate) async fn read_cold(
     let mut charge = account.charge();
     let result = loop {
         // C4: charge before reading, because the result stays in memory for as long as a slow client blocks it.
-        charge.raise_to(read.memory_max + read.entry_bytes_max)?;
+        let bytes = read.memory_max + read.entry_bytes_max;
+        match charge.raise_to(bytes) {
+            Err(_) if is_stream => charge.wait_for(bytes).await?,
+            charged => charged?,
+        }
         let result = tokio::time::timeout(SLICE_TIMEOUT, store.clone().submit(read.clone())).await;
         let result = result.map_err(|_| Error::ReplicaBehind { applied, why: TIMED_OUT.into() })?;
         let result = result.map_err(|_| Error::Stopping)?;

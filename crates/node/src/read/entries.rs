@@ -145,7 +145,10 @@ impl Range {
             pace().await;
             let is_intact = if let Some(cold) = &progress.cold {
                 let read = self.plan(progress, cold);
-                self.add_cold(progress, Box::pin(read_cold(log, read, account, progress.bounds.lsn)).await?)
+                self.add_cold(
+                    progress,
+                    Box::pin(read_cold(log, read, account, progress.bounds.lsn, false)).await?,
+                )
             } else {
                 log.ready_for(Some(&self.shard)).await;
                 log.read(self.shard.as_str(), |shard| self.advance(progress, shard, SLICE_ENTRIES))

@@ -112,6 +112,7 @@ impl<S: Service> Acceptor<S> {
             }
             None => reserved(),
         };
+        account.close_if_revoked(&self.guard, &principal);
         let mut session = Session::new(principal, account, self.service.clone(), self.limits.clone());
         session.run(&mut stream, lane, &stop).await?;
         if !session.is_paused() {
@@ -128,9 +129,12 @@ impl<S: Service> Acceptor<S> {
 
     /// Passes a replication connection to the role, if its user may replicate.
     fn attach(&self, mut stream: Wire, principal: Principal) -> io::Result<()> {
+        if let Some(users) = self.guard.users.as_ref().filter(|users| users.may_embed(&principal)) {
+            stream.set_access(users.track(&principal, true));
+        }
         if principal.may_attach() {
             self.service.attach(stream);
-        } else if self.guard.users.as_ref().is_some_and(|users| users.may_embed(&principal)) {
+        } else if stream.access().is_some() {
             self.service.attach_restricted(stream, principal.name);
         } else {
             let message = format!(

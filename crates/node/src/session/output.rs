@@ -85,11 +85,11 @@ impl Output {
         result
     }
 
-    /// Writes some of the frames, or flushes if there are none. Returns whether it wrote.
-    pub(super) async fn write_some(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<bool> {
+    /// Writes some of the frames, or flushes if there are none. Returns the bytes written.
+    pub(super) async fn write_some(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<usize> {
         let frames = &mut self.frames;
         let written = if !frames.has_remaining() {
-            return writer.flush().await.map(|()| false);
+            return writer.flush().await.map(|()| 0);
         } else if frames.chunk().len() == frames.remaining() && frames.remaining() <= WRITE_BYTES_MAX {
             // One run of bytes needs no vectored write.
             let written = writer.write(frames.chunk()).await?;
@@ -98,10 +98,12 @@ impl Output {
         } else {
             writer.write_buf(&mut frames.take(WRITE_BYTES_MAX)).await?
         };
-        if self.is_empty() && (self.is_large() || self.is_throttled) {
+        if self.is_empty()
+            && (self.is_large() || self.is_throttled || self.charge.bytes() > 0 && self.account.is_short())
+        {
             (self.frames, self.is_throttled) = (Outgoing::default(), false);
             self.charge.release();
         }
-        if written == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(true) }
+        if written == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(written) }
     }
 }

@@ -251,7 +251,7 @@ impl<S: Service> Session<S> {
     /// Checks the session's limits, and charges the request until [`Session::release`].
     #[inline]
     fn admit(&mut self, Started { id, kind, bytes, .. }: Started) -> Result<(), Error> {
-        if self.stopping {
+        if self.stopping || self.account.close_reason().is_some() {
             return Err(self.lane.closing_error());
         }
         if self.is_saturated() {
@@ -287,11 +287,15 @@ impl<S: Service> Session<S> {
     /// Queues `first` and the other replies that are ready, so that they share a socket write.
     pub(super) async fn finish_ready(&mut self, first: Done) {
         let mut next = Some(first);
-        while let Some((started, reply, rest)) = next {
-            let is_sent = self.send(started, reply).await;
+        while let Some((started, mut reply, rest)) = next {
+            // Otherwise the client would resume a feed without those shards, and without notice.
+            if self.stopping && reply == Reply::WatchEnded && self.account.has_lost_shards() {
+                reply = Error::Denied("the user was removed or has lost a prefix".into()).into();
+            }
+            self.send(started, reply).await;
             match rest {
-                Some(rest) if is_sent => self.pending.push(Pending::Watch(started, rest.into_future())),
-                _ => {
+                Some(rest) => self.pending.push(Pending::Watch(started, rest.into_future())),
+                None => {
                     self.release(started);
                     if started.is_stream {
                         self.watches.remove(&started.id);
@@ -304,12 +308,12 @@ impl<S: Service> Session<S> {
         }
     }
 
-    /// Queues and counts a reply. Returns false if there is no memory for it, and an error was queued instead.
-    async fn send(&mut self, Started { id, kind, arrival, .. }: Started, reply: Reply) -> bool {
+    /// Queues and counts a reply. A read gets an error instead if there is no memory. A stream has sized its reply,
+    /// or waited, so that it fits.
+    async fn send(&mut self, Started { id, kind, arrival, .. }: Started, reply: Reply) {
         let size = Size::of(&reply);
-        if let Err(error) = self.output.reserve(size, matches!(kind, Kind::Read | Kind::Watch)) {
-            self.reject(id, error);
-            return false;
+        if let Err(error) = self.output.reserve(size, kind == Kind::Read) {
+            return self.reject(id, error);
         }
         self.service.counters().record_outcome(kind, arrival, reply.error());
         if !size.is_costly(&reply) {
@@ -318,7 +322,6 @@ impl<S: Service> Session<S> {
             self.service.settle(false);
             Box::pin(offload(|| self.output.push(id, reply))).await;
         }
-        true
     }
 
     /// Queues and counts an error for a request that is refused or cancelled.

@@ -55,7 +55,7 @@ pub(crate) async fn serve_service(
 ) -> io::Result<()> {
     let limits = Arc::new(Limits::new(1 << 10, Duration::from_millis(10)));
     let mut session = Session::new(Principal::unrestricted(), Account::unbounded(), service, limits);
-    session.serve(reader, writer, false, stop).await
+    session.serve(reader, writer, None, false, stop).await
 }
 
 fn encoded(id: u64, request: Request) -> BytesMut {

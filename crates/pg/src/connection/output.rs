@@ -39,7 +39,7 @@ impl Connection {
             self.wire.flush().await?;
             if can_fail {
                 self.session.node.check_interrupts()?;
-                if self.session.node.stop().is_stopped() {
+                if self.session.node.is_stopping() {
                     return Err(self.session.node.stopping().into());
                 }
             }

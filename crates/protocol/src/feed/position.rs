@@ -124,12 +124,19 @@ impl LogId {
 }
 
 /// A place in a feed, valid on every node of its cluster. Store it as text, with `to_string` and `parse`, or with Serde.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Eq, Debug)]
 pub struct FeedPosition {
     pub(super) log: LogId,
     cursor: Cursor,
     /// The [`prefix_mark`] of its feed; 0 if that is unknown. It is never on the wire, because older peers reject it.
     pub(super) prefix: u64,
+}
+
+/// The same place is equal whether or not it records its prefix.
+impl PartialEq for FeedPosition {
+    fn eq(&self, other: &FeedPosition) -> bool {
+        self.log == other.log && self.cursor == other.cursor
+    }
 }
 
 /// A prefix's length in the low 16 bits, and its hash in the others. It is 0 for the empty prefix.

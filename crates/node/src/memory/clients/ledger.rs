@@ -5,8 +5,8 @@ use crate::memory::Plan;
 /// What every connection is billed: its task, its first buffers and [`INCLUDED_BYTES`] of charges.
 pub(super) const CONNECTION_BYTES: u64 = 32 << 10;
 /// Charges up to this total are prepaid by [`CONNECTION_BYTES`], so they never fail or update the node-wide counter.
-const INCLUDED_BYTES: u64 = 8 << 10;
-/// An account up to this size is never evicted, and may use the eighth of the budget that larger ones must leave free.
+pub(super) const INCLUDED_BYTES: u64 = 8 << 10;
+/// An account up to this size is not evicted for a request, and may use the eighth of the budget that larger ones must leave free.
 const SMALL_BYTES: u64 = 256 << 10;
 
 /// What an account with charges of `bytes` is billed.
@@ -28,6 +28,11 @@ impl Use {
         if billed <= SMALL_BYTES { Use::Small } else { Use::Large }
     }
 
+    /// The same for a stream's reply. Streams can wait, so they leave the last of the memory to small requests.
+    pub(super) fn of_stream(billed: u64) -> Use {
+        if billed <= SMALL_BYTES { Use::Connection } else { Use::Large }
+    }
+
     /// An account that needs `total` bytes may evict accounts above the returned size. A large request grows in steps,
     /// so without the factor, requests of equal size would keep evicting each other.
     pub(super) fn evicts_above(self, total: u64) -> u64 {
@@ -39,14 +44,18 @@ impl Use {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ledger {
     budget: u64,
+    /// The memory for requests that connections cannot take. It holds one entry of the largest size.
+    guaranteed: u64,
+    /// The sum of the connections' fixed costs.
+    fixed: u64,
 }
 
 impl Ledger {
     /// Clients borrow half of the memory that data could use and does not. The other half covers the holes that they
     /// leave in the heap, and the data that arrives until they are evicted.
-    pub(super) fn new(plan: &Plan, stored: u64) -> Ledger {
+    pub(super) fn new(plan: &Plan, stored: u64, fixed: u64) -> Ledger {
         let loan = (plan.lendable.saturating_sub(stored) / 2).min(plan.buffers.saturating_mul(2));
-        Ledger { budget: plan.buffers.saturating_add(loan) }
+        Ledger { budget: plan.buffers.saturating_add(loan), guaranteed: plan.buffers / 4, fixed }
     }
 
     pub(super) fn budget(self) -> u64 {
@@ -61,8 +70,26 @@ impl Ledger {
         match purpose {
             Use::Small => self.budget.saturating_add(self.budget / 8 * 3),
             Use::Connection => self.budget.saturating_add(self.budget / 4),
-            Use::Large => self.budget - self.budget / 8,
+            Use::Large => {
+                (self.budget - self.budget / 8).max(self.fixed.min(self.fixed_max()) + self.guaranteed)
+            }
         }
+    }
+
+    /// The limit on the connections' fixed costs.
+    pub(super) fn fixed_max(self) -> u64 {
+        self.limit(Use::Connection) - self.guaranteed
+    }
+
+    /// The sum of all accounts above which large ones are evicted. Sockets fill only after their replies were admitted,
+    /// so their `in_kernel` bytes may overdraw the budget as small requests do.
+    pub(super) fn overdrawn_above(self, in_kernel: u64) -> u64 {
+        self.limit(Use::Large).saturating_add(self.budget / 8 + in_kernel).min(self.limit(Use::Small))
+    }
+
+    /// Whether connections must be closed, if the accounts that cannot be evicted have these sums.
+    pub(super) fn exceeds_limits(self, fixed: u64, billed: u64) -> bool {
+        fixed > self.fixed_max() || billed > self.limit(Use::Small)
     }
 
     /// How much more an account with charges of `bytes` should take, while all accounts are billed `sum`. Callers size

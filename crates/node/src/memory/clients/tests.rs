@@ -99,3 +99,68 @@ async fn clients_borrow_unused_memory_until_data_needs_it() {
     memory.observe(8 * MIB);
     evicted.await.unwrap();
 }
+
+#[test]
+fn connections_leave_room_for_one_large_request() {
+    let memory = memory(8 * MIB, 0);
+    let connections = Vec::from_iter(std::iter::from_fn(|| memory.account().ok()));
+    connections[0].enlarge(1).unwrap_err();
+    connections[0].charge().raise_to(2 * MIB).unwrap();
+    assert_eq!(connections.len(), 256);
+}
+
+#[test]
+fn data_closes_the_largest_and_newest_small_connections_once() {
+    let memory = memory(8 * MIB, 8 * MIB);
+    let (largest, _charge) = holding(&memory, 200 << 10);
+    let others = Vec::from_iter((0..300).map(|_| memory.account().unwrap()));
+    for stored in [8 * MIB, 12 * MIB] {
+        memory.observe(stored);
+        assert!(largest.closed().now_or_never().is_some());
+        assert_eq!(others.iter().position(|account| account.close_reason().is_some()), Some(256));
+    }
+}
+
+#[tokio::test]
+async fn a_stream_waits_for_memory_unless_its_reply_can_never_fit() {
+    let memory = memory(8 * MIB, 0);
+    let (other, (_, mut charge)) = (holding(&memory, 6 * MIB), holding(&memory, 0));
+    assert!(charge.wait_for(8 * MIB).now_or_never().unwrap().unwrap_err().is_memory_quota());
+    let mut waiting = Box::pin(charge.wait_for(4 * MIB));
+    assert!((&mut waiting).now_or_never().is_none());
+    drop(other);
+    waiting.now_or_never().unwrap().unwrap();
+    assert_eq!(charge.bytes(), 4 * MIB);
+}
+
+#[tokio::test]
+async fn a_send_queue_is_charged_until_it_is_read_or_memory_is_short() {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    let (memory, listener) = (memory(64 * MIB, 0), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (socket, account) = (listener.accept().await.unwrap().0, memory.account().unwrap());
+    let mut meter = SocketMeter::new(&socket, false, &account);
+    let fill = async |meter: &mut SocketMeter| {
+        let mut total = 0;
+        while tokio::time::timeout(Duration::from_millis(500), socket.writable()).await.is_ok() {
+            let bytes = socket.try_write(&[0; 16 << 10]).unwrap_or(0);
+            meter.wrote(bytes);
+            total += bytes;
+        }
+        total
+    };
+    let total = fill(&mut meter).await;
+    assert!(memory.client_bytes().0 > 2 * CONNECTION_BYTES);
+    client.read_exact(&mut vec![0; total]).await.unwrap();
+    while meter.has_backlog() {
+        tokio::time::timeout(Duration::from_millis(10), meter.stalled()).await.unwrap_err();
+    }
+    assert_eq!(memory.client_bytes().0, CONNECTION_BYTES);
+
+    fill(&mut meter).await;
+    let (_, mut other) = holding(&memory, 0);
+    other.set(60 * MIB);
+    tokio::time::timeout(SILENT_MAX, meter.stalled()).await.unwrap();
+}

@@ -1,0 +1,104 @@
+//! Closes the connections of a user that was removed or has lost permissions.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use headwater_protocol::text::Name;
+use parking_lot::Mutex;
+use tracing::info;
+
+use crate::{Principal, Users};
+
+type Close = Box<dyn FnOnce() + Send>;
+
+/// The permissions with which a connection was opened. They are checked for as long as this exists.
+#[non_exhaustive]
+pub struct Access {
+    principal: Principal,
+    replicates: bool,
+    has_lost_shards: AtomicBool,
+    /// `None` once it is revoked.
+    on_revoke: Mutex<Option<Vec<Close>>>,
+}
+
+/// Invariant: each access was checked against the users of `generation`, or against later ones.
+#[derive(Default)]
+pub(crate) struct Tracked {
+    open: Vec<Weak<Access>>,
+    generation: u64,
+    /// Those that failed the last check.
+    outdated: Vec<Weak<Access>>,
+}
+
+impl Access {
+    /// Calls `close` when the access is revoked; at once if it already is.
+    pub fn on_revoke(&self, close: impl FnOnce() + Send + 'static) {
+        if let Some(waiting) = &mut *self.on_revoke.lock() {
+            return waiting.push(Box::new(close));
+        }
+        close();
+    }
+
+    /// Whether it was revoked because some of its shards became inaccessible.
+    pub fn has_lost_shards(&self) -> bool {
+        self.has_lost_shards.load(Ordering::Relaxed)
+    }
+
+    /// The user's current permissions, if they include all the shards.
+    fn with_same_shards(&self, users: &Users) -> Option<Principal> {
+        let now = users.find(&self.principal.name).1?;
+        self.principal.prefixes().all(|prefix| now.can_access(prefix.as_bytes())).then_some(now)
+    }
+
+    fn is_granted(&self, users: &Users) -> bool {
+        self.with_same_shards(users)
+            .is_some_and(|now| now.role >= self.principal.role && (!self.replicates || users.may_embed(&now)))
+    }
+
+    fn revoke_unless_granted(&self, users: &Users) {
+        if self.is_granted(users) {
+            return;
+        }
+        self.has_lost_shards.store(self.with_same_shards(users).is_none(), Ordering::Relaxed);
+        let Some(waiting) = self.on_revoke.lock().take() else { return };
+        info!(user = %Name(&self.principal.name), "access revoked; closing a connection");
+        waiting.into_iter().for_each(|close| close());
+    }
+}
+
+impl Users {
+    /// Tracks an authenticated connection. `replicates` says whether it receives the log.
+    pub fn track(&self, principal: &Principal, replicates: bool) -> Arc<Access> {
+        let on_revoke = Mutex::new(Some(Vec::new()));
+        let access = Arc::new(Access {
+            principal: principal.clone(),
+            replicates,
+            has_lost_shards: false.into(),
+            on_revoke,
+        });
+        {
+            let open = &mut self.tracked.lock().open;
+            if open.len() == open.capacity() {
+                open.retain(|access| access.strong_count() > 0);
+                open.reserve(open.len());
+            }
+            open.push(Arc::downgrade(&access));
+        }
+        // The users may have changed during the authentication.
+        access.revoke_unless_granted(self);
+        access
+    }
+
+    /// Reloads the users if they have changed, and revokes the access that they granted neither now nor at the previous
+    /// call: a file that is rewritten in place is empty for a moment. It can block.
+    pub fn revoke_outdated(&self) {
+        let (generation, mut tracked) = (self.generation(), self.tracked.lock());
+        let has_changed = std::mem::replace(&mut tracked.generation, generation) != generation;
+        let mut open = if has_changed { tracked.open.clone() } else { Vec::new() };
+        let outdated = std::mem::take(&mut tracked.outdated);
+        drop(tracked);
+        outdated.iter().filter_map(Weak::upgrade).for_each(|access| access.revoke_unless_granted(self));
+        open.retain(|access| access.upgrade().is_some_and(|access| !access.is_granted(self)));
+        self.tracked.lock().outdated = open;
+    }
+}
