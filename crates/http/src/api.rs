@@ -5,6 +5,7 @@
 
 mod browser;
 mod call;
+mod chunks;
 mod error;
 mod events;
 mod idempotency;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::EXPECT;
-use axum::http::{HeaderMap, Request, StatusCode};
+use axum::http::{HeaderMap, Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use headwater_forward::Forwarder;
 use headwater_node::memory::{Account, Memory};
@@ -28,9 +29,8 @@ use headwater_node::{ConnectionPermits, Current, Host, Stop, pace};
 use hyper::body::Incoming;
 
 use crate::auth::{Authenticator, Login};
-use crate::connection::Peer;
+use crate::connection::{CLOSE, Peer};
 pub(crate) use error::ApiError;
-pub(crate) use idempotency::has_key;
 use route::Route;
 
 const LINGER_MAX: Duration = Duration::from_secs(2);
@@ -42,12 +42,18 @@ type Result<T> = std::result::Result<T, ApiError>;
 pub struct ApiOptions {
     entry_bytes_max: usize,
     hosts: Vec<String>,
+    origins: Vec<String>,
 }
 
 impl ApiOptions {
     /// `hosts` are the names of `http_hosts`.
     pub fn new<'a>(entry_bytes_max: usize, hosts: impl Iterator<Item = &'a str>) -> ApiOptions {
-        ApiOptions { entry_bytes_max, hosts: hosts.map(String::from).collect() }
+        ApiOptions { entry_bytes_max, hosts: hosts.map(String::from).collect(), origins: Vec::new() }
+    }
+
+    /// Lets the web pages of `http_origins` use the API.
+    pub fn with_origins<'a>(self, origins: impl Iterator<Item = &'a str>) -> ApiOptions {
+        ApiOptions { origins: origins.map(String::from).collect(), ..self }
     }
 }
 
@@ -95,8 +101,8 @@ impl Api {
     }
 
     /// Checks who sent a request, and makes its connection a session.
-    pub(crate) async fn admit(&self, headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller> {
-        browser::check_origin(headers).map_err(ApiError::denied)?;
+    async fn admit(&self, headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller> {
+        browser::check_origin(headers, &self.options.origins).map_err(ApiError::denied)?;
         let login = match &self.authenticator {
             Some(authenticator) => Some(authenticator.login(headers).await?),
             None => {
@@ -107,10 +113,37 @@ impl Api {
         Ok(Caller { login, account, peer: peer.clone() })
     }
 
-    pub(crate) async fn respond(self: &Arc<Self>, request: Request<Incoming>, caller: Caller) -> Response {
+    pub(crate) async fn respond(self: &Arc<Self>, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
+        let origin = browser::allowed_origin(request.headers(), &self.options.origins).cloned();
+        let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
+            // A preflight has no credentials, so it must not keep a new connection open.
+            (peer.account().is_none().then_some([CLOSE]), browser::preflight(request.headers()))
+                .into_response()
+        } else {
+            self.execute(request, peer).await
+        };
+        if let Some(origin) = origin {
+            browser::share_with(origin, response.headers_mut());
+        }
+        response
+    }
+
+    async fn execute(self: &Arc<Self>, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
+        let has_key = idempotency::has_key(&request);
+        let is_event_source = request.method() == Method::GET
+            && events::is_event_source(request.headers())
+            && self.routes.iter().any(|route| route.streams_at(request.uri().path()));
+        let failed = |error: ApiError| match error.status() {
+            // An `EventSource` gives up at any error status, but reconnects when a stream ends.
+            StatusCode::SERVICE_UNAVAILABLE if is_event_source => events::failed(error),
+            _ => error.of_request(has_key).into_response(),
+        };
+        let caller = match self.admit(request.headers(), peer).await {
+            Ok(caller) => caller,
+            Err(error) => return Box::pin(refuse(request, failed(error))).await,
+        };
         // Requests may be pipelined.
         pace().await;
-        let has_key = has_key(&request);
         let (head, mut body) = request.into_parts();
         let awaits_response = head.headers.contains_key(EXPECT);
         match route::dispatch(self, caller, head, &mut body).await {
@@ -119,15 +152,17 @@ impl Api {
                 if !awaits_response && error.status() != StatusCode::REQUEST_TIMEOUT {
                     input::discard(&mut body).await;
                 }
-                error.of_request(has_key).into_response()
+                failed(error)
             }
         }
     }
 }
 
-/// Reads the body of a request that was not admitted, for a short time, so that its client sees the error.
-pub(crate) async fn linger(mut request: Request<Incoming>) {
+/// Ends the connection of a request that was not admitted. It reads the body for a short time, so that the client sees
+/// the response.
+pub(crate) async fn refuse(mut request: Request<Incoming>, response: Response) -> Response {
     if !request.headers().contains_key(EXPECT) {
         let _ = tokio::time::timeout(LINGER_MAX, input::discard(request.body_mut())).await;
     }
+    ([CLOSE], response).into_response()
 }

@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use crate::api::{Api, ApiError, has_key, linger};
+use crate::api::{Api, ApiError, refuse};
 use peer::IdleTimer;
 pub(crate) use peer::Peer;
 use socket::Socket;
@@ -125,6 +125,7 @@ impl Connections {
             biased;
             ended = &mut connection => return ended.map_err(io::Error::other),
             () = self.stop.stopped() => connection.as_mut().graceful_shutdown(),
+            () = peer.closed() => connection.as_mut().graceful_shutdown(),
         }
         let write_max = self.api.as_ref().map_or(Duration::ZERO, |api| api.timeout);
         let grace = timeout(write_max, peer.writing.closed()).then(|_| sleep(SHUTDOWN_GRACE));
@@ -149,12 +150,8 @@ impl Connections {
                 let why = "the HTTP API is off on this node; start it with --http-api on";
                 ApiError::new(StatusCode::NOT_FOUND, "api-disabled", why).into_response()
             }
-            (true, Some(api)) => match api.admit(request.headers(), peer).await {
-                Ok(caller) => return Ok(api.respond(request, caller).await),
-                Err(error) => error.of_request(has_key(&request)).into_response(),
-            },
+            (true, Some(api)) => return Ok(api.respond(request, peer).await),
         };
-        Box::pin(linger(request)).await;
-        Ok(([CLOSE], refusal).into_response())
+        Ok(Box::pin(refuse(request, refusal)).await)
     }
 }

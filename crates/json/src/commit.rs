@@ -12,17 +12,13 @@ use schemars::JsonSchema;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::schema::has_data;
+use crate::schema::{has_data, has_items, has_result};
 use crate::{Name, SeqnoJson};
 
 /// If every condition holds, the operations take effect in order, at one LSN. At least one of either is required.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(rename = "Commit")]
-#[schemars(extend("anyOf" = [
-    { "required": ["operations"], "properties": { "operations": { "minItems": 1 } } },
-    { "required": ["conditions"], "properties": { "conditions": { "minItems": 1 } } },
-]))]
+#[schemars(rename = "Commit", transform = has_items)]
 #[schemars(extend("examples" = [{ "operations": [{ "op": "append", "shard": "orders-1", "data": "paid" }] }]))]
 pub struct CommitJson {
     #[serde(default, deserialize_with = "conditions")]
@@ -38,7 +34,7 @@ pub struct CommitJson {
 #[schemars(rename = "Condition")]
 enum ConditionJson {
     /// The shard's head is `head`, or it was never written and `head` is null.
-    #[schemars(extend("required" = ["if", "shard", "head"]))]
+    #[schemars(title = "IfHead", extend("required" = ["if", "shard", "head"]))]
     Head {
         shard: Name,
         // Required, so that an omission does not mean null.
@@ -46,8 +42,10 @@ enum ConditionJson {
         head: Option<SeqnoJson>,
     },
     /// The shard's `changed_lsn` is `lsn`, or it was never written and `lsn` is 0.
+    #[schemars(title = "IfVersion")]
     Version { shard: Name, lsn: u64 },
     /// No shard with the prefix has changed after the LSN `since`.
+    #[schemars(title = "IfPrefixUnchanged")]
     PrefixUnchanged {
         #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
         prefix: String,
@@ -61,17 +59,19 @@ enum ConditionJson {
 #[schemars(rename = "Operation")]
 enum OperationJson {
     /// Adds an entry after the head, or at 0 in a new shard.
-    #[schemars(transform = has_data)]
+    #[schemars(title = "Append", transform = has_data)]
     Append { shard: Name, data: Option<String>, data_base64: Option<String> },
     /// Creates a shard with its first entry at `seqno`.
-    #[schemars(transform = has_data)]
+    #[schemars(title = "Begin", transform = has_data)]
     Begin { shard: Name, seqno: SeqnoJson, data: Option<String>, data_base64: Option<String> },
     /// Removes the entries below `cut`.
+    #[schemars(title = "Truncate")]
     Truncate { shard: Name, cut: SeqnoJson },
     /// Removes all entries, and leaves a tombstone.
+    #[schemars(title = "Delete")]
     Delete { shard: Name },
     /// Reuses the name of a deleted shard, at a `seqno` above its last head.
-    #[schemars(transform = has_data)]
+    #[schemars(title = "Recreate", transform = has_data)]
     Recreate { shard: Name, seqno: SeqnoJson, data: Option<String>, data_base64: Option<String> },
 }
 
@@ -166,7 +166,7 @@ fn to_bytes(text: Option<String>, base64: Option<String>) -> Result<Bytes, Strin
 
 /// What one operation did.
 #[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Effect", extend("oneOf" = [{ "required": ["seqno"] }, { "required": ["removed"] }]))]
+#[schemars(rename = "Effect", transform = has_result)]
 pub struct EffectJson {
     #[schemars(with = "String")]
     shard: ShardName,

@@ -37,7 +37,7 @@ pub struct EntryJson {
 impl EntryJson {
     /// Shares the entry's data.
     pub fn new(entry: &Entry, meta: Option<EntryMeta>) -> EntryJson {
-        let (data, is_text) = (|| Data(entry.data.clone()), str::from_utf8(&entry.data).is_ok());
+        let (data, is_text) = (|| Data(Some(entry.data.clone())), str::from_utf8(&entry.data).is_ok());
         EntryJson {
             seqno: entry.seqno.get(),
             lsn: meta.map(|meta| meta.lsn.get()),
@@ -50,14 +50,30 @@ impl EntryJson {
     }
 }
 
-/// Text if it is UTF-8, and otherwise base64.
-struct Data(Bytes);
+/// A JSON form with an entry's data.
+pub trait HasData {
+    /// Takes the data if it has at least `bytes_min`, and returns whether it is text. The form then serializes an empty
+    /// byte array in its place, so that the caller can encode the data in pieces.
+    fn take_data(&mut self, bytes_min: usize) -> Option<(Bytes, bool)>;
+}
+
+impl HasData for EntryJson {
+    fn take_data(&mut self, bytes_min: usize) -> Option<(Bytes, bool)> {
+        let is_text = self.data.is_some();
+        let Data(data) = self.data.as_mut().or(self.data_base64.as_mut())?;
+        Some((data.take_if(|data| data.len() >= bytes_min)?, is_text))
+    }
+}
+
+/// Text if it is UTF-8, and otherwise base64. It is `None` once it was taken.
+struct Data(Option<Bytes>);
 
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        match str::from_utf8(&self.0) {
+        let Some(data) = &self.0 else { return out.serialize_bytes(&[]) };
+        match str::from_utf8(data) {
             Ok(text) => out.serialize_str(text),
-            Err(_) => out.collect_str(&Base64Display::new(&self.0, &STANDARD)),
+            Err(_) => out.collect_str(&Base64Display::new(data, &STANDARD)),
         }
     }
 }

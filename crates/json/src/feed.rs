@@ -1,11 +1,12 @@
 //! A feed's changes and gaps.
 
+use bytes::Bytes;
 use headwater_protocol::feed::{FeedChange, FeedGap};
 use headwater_protocol::{Entry, ShardName};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::EntryJson;
+use crate::{EntryJson, HasData};
 
 /// One change to one shard. For a removal, `seqno` is the last removed entry, and the data is empty.
 #[derive(Serialize, JsonSchema)]
@@ -23,6 +24,12 @@ impl From<&FeedChange> for ChangeJson {
     fn from(change: &FeedChange) -> ChangeJson {
         let entry = EntryJson::new(&Entry { seqno: change.seqno, data: change.data.clone() }, change.meta);
         ChangeJson { kind: change.kind.name(), shard: change.shard.clone(), entry }
+    }
+}
+
+impl HasData for ChangeJson {
+    fn take_data(&mut self, bytes_min: usize) -> Option<(Bytes, bool)> {
+        self.entry.take_data(bytes_min)
     }
 }
 

@@ -9,6 +9,6 @@ mod schema;
 mod shard;
 
 pub use commit::{CommitJson, EffectJson};
-pub use entry::{EntryJson, Time};
+pub use entry::{EntryJson, HasData, Time};
 pub use feed::{ChangeJson, GapJson};
 pub use shard::{HeadJson, Name, SeqnoJson, ShardJson};

@@ -1,12 +1,13 @@
 //! A shard's name, bounds and head.
 
+use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Entry, EntryMeta, Seqno, ShardInfo, ShardName};
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::EntryJson;
+use crate::{EntryJson, HasData};
 
 /// A shard's name: 1 to 1,024 bytes of UTF-8.
 #[derive(JsonSchema)]
@@ -94,5 +95,11 @@ impl HeadJson {
             shard: ShardJson::new(shard, info),
             entry: entry.map(|entry| EntryJson::new(&entry, meta)),
         }
+    }
+}
+
+impl HasData for HeadJson {
+    fn take_data(&mut self, bytes_min: usize) -> Option<(Bytes, bool)> {
+        self.entry.as_mut()?.take_data(bytes_min)
     }
 }

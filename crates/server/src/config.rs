@@ -51,6 +51,8 @@ pub(crate) struct Config {
     http_api: Switch,
     #[serde(deserialize_with = "host_names")]
     http_hosts: String,
+    #[serde(deserialize_with = "origins")]
+    http_origins: String,
     #[serde(deserialize_with = "de::list")]
     pub(crate) etcd: String,
     #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
@@ -91,6 +93,33 @@ fn host_names<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
         )));
     }
     Ok(names)
+}
+
+fn origins<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    let expected = "an origin such as https://app.example.com:8443, without a path or wildcard";
+    let parse = |text| origin(text).ok_or_else(|| Error::custom(InvalidValue::expected(expected, text)));
+    let texts = de::list(input)?;
+    Ok(list(&texts).map(parse).collect::<Result<Vec<_>, D::Error>>()?.join(","))
+}
+
+/// An origin as browsers send it: in lower case, and without its scheme's default port.
+fn origin(text: &str) -> Option<String> {
+    let text = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
+    let (scheme, authority) = text.split_once("://")?;
+    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+        Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
+        None => (authority, None),
+    };
+    let is_name =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let host = match host.strip_prefix('[') {
+        Some(ip) => format!("[{}]", ip.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok()?),
+        None => is_name(host).then_some(host)?.into(),
+    };
+    is_name(scheme).then(|| match (scheme, port) {
+        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
+        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
+    })
 }
 
 fn size_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
@@ -144,7 +173,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 17] = [
+    const SETTINGS: [Setting; 18] = [
         Setting(
             "pg_forward_writes",
             "on|off",
@@ -163,6 +192,12 @@ impl Config {
             "Further host names under which the HTTP API is served without authentication, such as a load balancer's\n\n\
              IP addresses, localhost and the advertised name always work. Other names are refused, because a web \
              page can point its own name at the node. With authentication, every name works.",
+        ),
+        Setting(
+            "http_origins",
+            "ORIGIN,...",
+            "Origins of the web pages that may use the HTTP API, such as https://app.example.com\n\n\
+             Such a page can send any request with the browser's credentials. The node's own origin always works.",
         ),
         Setting(
             "session_threads",
@@ -305,6 +340,7 @@ impl Config {
             direct_io: Switch::On,
             http_api: Switch::Off,
             http_hosts: String::new(),
+            http_origins: String::new(),
             etcd: String::new(),
             etcd_ttl: ETCD_TTL,
             etcd_user: None,
@@ -325,8 +361,10 @@ impl Config {
 
     /// `None` if the HTTP API is off.
     pub(crate) fn http_api(&self) -> Option<ApiOptions> {
-        (self.http_api == Switch::On)
-            .then(|| ApiOptions::new(self.rw.entry_bytes_max(), list(&self.http_hosts)))
+        (self.http_api == Switch::On).then(|| {
+            ApiOptions::new(self.rw.entry_bytes_max(), list(&self.http_hosts))
+                .with_origins(list(&self.http_origins))
+        })
     }
 
     fn validate(&self, given: &Given) -> Result<(), ConfigError> {
@@ -372,6 +410,9 @@ impl Config {
             return Err(ConfigError(
                 "http_hosts: applies only with http_api on and without authentication".into(),
             ));
+        }
+        if !self.http_origins.is_empty() && self.http_api == Switch::Off {
+            return Err(ConfigError("http_origins: needs http_api on".into()));
         }
         self.rw.validate()
     }

@@ -1,6 +1,7 @@
 //! The feed, rules O1 to O4 of `docs/feed.md`.
 
 mod faults;
+mod starts;
 
 use headwater_client::Consistency::{Eventual, Strong};
 use headwater_client::FeedStart::{After, AfterLsn, Beginning, Now};

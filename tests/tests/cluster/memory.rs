@@ -7,6 +7,7 @@ mod quota;
 mod recovery;
 mod replicas;
 mod sql_sessions;
+mod streams;
 
 use std::path::Path;
 

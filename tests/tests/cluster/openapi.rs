@@ -70,3 +70,31 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn generated_typescript_and_python_clients_have_types_and_work() {
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("api-generators");
+    assert!(installed.exists(), "the generators are missing: run scripts/install-deps --schemathesis");
+    let cluster = Cluster::start(&crate::http_api::support::API, &[]).await;
+    let (dir, address) = (tempfile::tempdir().unwrap(), http_address(&cluster.rw).await);
+    for (name, text) in [
+        ("openapi.json", &*get(&address, "/v1/openapi.json", "").await.1),
+        ("app.mts", include_str!("openapi/app.mts")),
+        ("app.py", include_str!("openapi/app.py")),
+        ("settings.json", r#"{"post_hooks": []}"#),
+    ] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    std::os::unix::fs::symlink(installed.join("node_modules"), dir.path().join("node_modules")).unwrap();
+    let script = "node_modules/.bin/openapi-typescript openapi.json -o api.d.ts
+        node_modules/.bin/tsc --strict --skipLibCheck --module nodenext app.mts
+        node app.mjs
+        python3 -m openapi_python_client generate --path openapi.json --config settings.json --meta none --fail-on-warning
+        python3 app.py";
+    run(Command::new("sh")
+        .args(["-ec", script])
+        .env("PYTHONPATH", installed.join("python"))
+        .envs([("API", &*format!("http://{address}")), ("no_proxy", "127.0.0.1")])
+        .current_dir(&dir));
+    assert_eq!(cluster.rw.status().await.entries, 5);
+}

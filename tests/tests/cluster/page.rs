@@ -1,6 +1,7 @@
 //! The status page, in a browser. `scripts/pictures` runs these tests to save the manual's screenshots.
 
 mod data;
+mod nginx;
 mod origins;
 
 use std::fs;

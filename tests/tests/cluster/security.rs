@@ -7,6 +7,7 @@ mod http_api;
 mod listing;
 mod page;
 mod prefixes;
+mod revocation;
 mod rotation;
 mod slow_path;
 mod streams;

@@ -2,16 +2,42 @@
 
 use std::net::IpAddr;
 
-use axum::http::HeaderMap;
-use axum::http::header::{HOST, HeaderName, ORIGIN};
+use axum::http::header::{self, HOST, HeaderName, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 
 static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Rejects a request that a page of another origin caused.
+/// The response headers that a page of an allowed origin can read, besides the standard ones.
+const EXPOSED: &str = "etag, headwater-lsn, idempotency-key-unsupported, retry-after";
+
+/// The request's origin, if it is one of `origins`.
+pub(super) fn allowed_origin<'a>(headers: &'a HeaderMap, origins: &[String]) -> Option<&'a HeaderValue> {
+    origins.iter().find_map(|allowed| headers.get(ORIGIN).filter(|origin| *origin == allowed))
+}
+
+/// The response to a CORS preflight from an allowed origin.
+pub(super) fn preflight(request: &HeaderMap) -> (StatusCode, HeaderMap) {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, DELETE"));
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, 600.into());
+    if let Some(names) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    (StatusCode::NO_CONTENT, headers)
+}
+
+/// Lets a page of `origin` read a response. No response can be cached, so none needs `Vary`.
+pub(super) fn share_with(origin: HeaderValue, response: &mut HeaderMap) {
+    response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    response.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+    response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+}
+
+/// Rejects a request that a page of another origin caused, unless that is one of `origins`.
 ///
 /// Browsers send `Sec-Fetch-Site` to HTTPS and loopback addresses. Elsewhere they send `Origin` with every write, and
 /// with every read whose response a script could see. The response's headers block the remaining reads.
-pub(super) fn check_origin(headers: &HeaderMap) -> Result<(), &'static str> {
+pub(super) fn check_origin(headers: &HeaderMap, origins: &[String]) -> Result<(), &'static str> {
     let is_own = match (headers.get(&FETCH_SITE), headers.get(ORIGIN)) {
         (Some(site), _) => site == "same-origin" || site == "none",
         (None, Some(origin)) => {
@@ -20,7 +46,10 @@ pub(super) fn check_origin(headers: &HeaderMap) -> Result<(), &'static str> {
         }
         (None, None) => true,
     };
-    is_own.then_some(()).ok_or("requests from web pages of other origins are refused")
+    let passes = is_own || allowed_origin(headers, origins).is_some();
+    passes
+        .then_some(())
+        .ok_or("requests from web pages of other origins are refused; add the origin to http_origins")
 }
 
 /// Rejects a name that a foreign page may have pointed at this node, to become its origin (DNS rebinding). With
@@ -52,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_origin_passes() {
+    fn only_the_same_origin_and_allowed_ones_pass() {
         for (text, passes) in [
             ("", true),
             ("origin=http://db:7800", true),
@@ -63,8 +92,15 @@ mod tests {
             ("origin=http://db:3000", false),
             ("origin=http://db", false),
             ("origin=null", false),
+            ("sec-fetch-site=cross-site origin=https://app", true),
+            ("origin=http://app", false),
+            ("origin=https://app.example", false),
         ] {
-            assert_eq!(check_origin(&headers(&format!("host=db:7800 {text}"))).is_ok(), passes, "{text}");
+            assert_eq!(
+                check_origin(&headers(&format!("host=db:7800 {text}")), &["https://app".into()]).is_ok(),
+                passes,
+                "{text}"
+            );
         }
     }
 

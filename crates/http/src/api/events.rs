@@ -8,22 +8,21 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::header::ACCEPT;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
-use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use headwater_node::{Operation, Read, Reply, Sliced, pace};
 use headwater_protocol::Error;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::call::{Call, Metas};
 use super::openapi::Schemas;
-use super::output::{Buffer, Encoder, Output, response};
-use super::route::Kind;
+use super::output::{Buffer, Encoded, Encoder, Output, response};
 use super::{ApiError, Result};
 
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -31,6 +30,30 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// How often an idle stream checks its node and its user, and sends a comment that keeps proxies from closing it.
 const HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// What a connection with a stream takes beyond a plain one: a second task and its channel.
+const STREAM_BYTES: u64 = 12 << 10;
+
+/// Whether a request for a stream may come from an `EventSource`.
+pub(super) fn is_event_source(headers: &HeaderMap) -> bool {
+    headers.contains_key(LAST_EVENT_ID) || headers.get(ACCEPT).is_some_and(|accept| accept == EVENT_STREAM)
+}
+
+/// A stream whose only event is a `failure`.
+pub(super) fn failed(error: ApiError) -> Response {
+    stream_response(stream::iter([Err(error)]))
+}
+
+fn stream_response(events: impl Stream<Item = Result<Encoded>> + Send + 'static) -> Response {
+    let failure = |error: ApiError| {
+        Encoded::Buffered(format!("event: failure\nretry: 500\ndata: {}\n\n", error.json()).into())
+    };
+    let parts = events.flat_map(move |events| events.unwrap_or_else(failure).parts());
+    let mut response = response(EVENT_STREAM, Body::from_stream(parts.map(Ok::<_, Infallible>)));
+    // Otherwise nginx holds events back.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
 
 /// The id after which a request resumes.
 pub(super) fn last_event_id<T: FromStr>(call: &Call) -> Result<Option<T>> {
@@ -56,23 +79,32 @@ pub(super) fn write_event(
 /// A stream whose `message` events have a `T`.
 pub(super) struct Events<T> {
     /// An error is the last item.
-    parts: mpsc::Receiver<Result<Bytes>>,
-    resumes: bool,
+    parts: mpsc::Receiver<Result<Encoded>>,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T> Events<T> {
     /// Runs `produce` until the client leaves or the role ends. P5: it has its own task, so that a client that does not
     /// read cannot delay a role change.
-    pub(super) fn start<F>(call: Call, produce: impl FnOnce(Producer) -> F) -> Events<T>
+    pub(super) fn start<F>(
+        call: Call,
+        sends_heartbeat_events: bool,
+        produce: impl FnOnce(Producer) -> F,
+    ) -> Events<T>
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
         let ((out, parts), current) = (mpsc::channel(1), call.api.current.clone());
-        let resumes = call.headers.contains_key(LAST_EVENT_ID);
-        let producer = Box::pin(produce(Producer { call, out: out.clone() }));
+        let account = call.caller.account.clone();
+        let producer =
+            Box::pin(produce(Producer { call, out: out.clone(), sends_heartbeat_events, idle_since: None }));
         tokio::spawn(Sliced::new(async move {
+            let producer = async {
+                account.enlarge(STREAM_BYTES).map_err(|error| current.count(error))?;
+                producer.await
+            };
             let ended = tokio::select! {
+                why = account.closed() => Err(Error::Overloaded(why.into()).into()),
                 ended = current.during_role(producer) => ended.unwrap_or_else(|_| Err(role_ended())),
                 () = out.closed() => Ok(()),
             };
@@ -81,7 +113,7 @@ impl<T> Events<T> {
                 let _ = out.send(Err(error)).await;
             }
         }));
-        Events { parts, resumes, message: PhantomData }
+        Events { parts, message: PhantomData }
     }
 }
 
@@ -91,22 +123,8 @@ fn role_ended() -> ApiError {
 
 impl<T: JsonSchema + 'static> Output for Events<T> {
     async fn respond(mut self, _: &Encoder) -> Result<Response> {
-        let first = match self.parts.recv().await {
-            // An `EventSource` gives up at any error status, so a transient error must not end its reconnection with one.
-            Some(Err(error)) if !self.resumes || error.status() != StatusCode::SERVICE_UNAVAILABLE => {
-                return Err(error);
-            }
-            first => first,
-        };
-        let parts = stream::iter(first).chain(stream::poll_fn(move |cx| self.parts.poll_recv(cx)));
-        let failure =
-            |error: ApiError| format!("event: failure\nretry: 500\ndata: {}\n\n", error.json()).into();
-        let body =
-            Body::from_stream(parts.map(move |part| Ok::<_, Infallible>(part.unwrap_or_else(failure))));
-        let mut response = response(EVENT_STREAM, body);
-        // Otherwise nginx holds events back.
-        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-        Ok(response)
+        let first = self.parts.recv().await.transpose()?.map(Ok);
+        Ok(stream_response(stream::iter(first).chain(stream::poll_fn(move |cx| self.parts.poll_recv(cx)))))
     }
 
     fn describe(schemas: &mut Schemas) -> Value {
@@ -121,7 +139,10 @@ impl<T: JsonSchema + 'static> Output for Events<T> {
 /// The sending side of [`Events`].
 pub(super) struct Producer {
     pub(super) call: Call,
-    out: mpsc::Sender<Result<Bytes>>,
+    out: mpsc::Sender<Result<Encoded>>,
+    sends_heartbeat_events: bool,
+    /// Since when the client has had all events. A reply need not result in an event.
+    idle_since: Option<Instant>,
 }
 
 impl Producer {
@@ -134,22 +155,26 @@ impl Producer {
         loop {
             pace().await;
             drop(self.out.reserve().await);
-            let reply = timeout(HEARTBEAT, replies.next()).await;
+            let due = *self.idle_since.get_or_insert_with(Instant::now) + HEARTBEAT;
+            let reply =
+                if Instant::now() < due { timeout_at(due.into(), replies.next()).await.ok() } else { None };
             self.check_user().await?;
             match reply {
-                Ok(Some(reply)) => {
+                Some(Some(reply)) => {
                     return Ok(Metas::split(reply).map_err(|error| self.call.api.current.count(error))?);
                 }
-                Ok(None) => {
+                Some(None) => {
                     let why = "this node no longer follows the log; resume on another";
                     return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "replica-behind", why));
                 }
-                Err(_) => {
+                None => {
                     // P5: a node that is cut off is silent too, but it cannot serve a strong read.
                     (self.call.arrival, self.call.timeout) =
                         (Instant::now(), self.call.timeout.min(HEARTBEAT));
                     self.call.read(Read::Heads { shards: Vec::new(), with_data: false }).await?;
-                    self.send(3, |out| out.write_all(b":\n\n")).await?;
+                    let text =
+                        if self.sends_heartbeat_events { "event: heartbeat\ndata: {}\n\n" } else { ":\n\n" };
+                    self.send(text.len(), |out| out.write_all(text.as_bytes())).await?;
                 }
             }
         }
@@ -166,11 +191,13 @@ impl Producer {
 
     /// Sends what `write` writes. `bytes` is its likely size.
     pub(super) async fn send(
-        &self,
+        &mut self,
         bytes: usize,
         write: impl FnOnce(&mut Buffer) -> io::Result<()>,
     ) -> Result<()> {
-        let part = Encoder::new(self.call.caller.account.clone(), Kind::Read).encode(bytes, write).await?;
-        Ok(self.out.send(Ok(part)).await.map_err(|_| Error::Stopping)?)
+        let part = Encoder::new(self.call.caller.account.clone(), true).encode(bytes, write).await?;
+        self.out.send(Ok(part)).await.map_err(|_| Error::Stopping)?;
+        self.idle_since = None;
+        Ok(())
     }
 }

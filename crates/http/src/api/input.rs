@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::openapi::Schemas;
-use super::output::{INLINE_BYTES_MAX, JSON, RAW};
+use super::output::{INLINE_BYTES_MAX, JSON, RAW, raw_media};
 use super::{ApiError, Result};
 use crate::connection::STALL_MAX;
 
@@ -63,8 +63,9 @@ impl Input for Bytes {
     }
 
     fn describe(_: &mut Schemas) -> Option<Value> {
-        let content =
-            json!({ RAW: { "schema": { "type": "string", "format": "binary" } }, JSON: { "schema": {} } });
+        // Any JSON is accepted, but generated clients need a type to choose the encoding.
+        let object = json!({ "type": "object", "additionalProperties": true });
+        let content = json!({ RAW: raw_media(), JSON: { "schema": object } });
         Some(
             json!({ "description": "The entry's data. It is stored as it is, whatever the content type.", "content": content }),
         )

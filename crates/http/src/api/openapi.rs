@@ -118,26 +118,28 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
     operation
 }
 
-/// One event of a stream.
+/// A stream: its text for generated clients, or one event for tools that parse it.
 fn event(message: Value, schemas: &mut Schemas) -> Value {
     let events = [
         ("message", message, &["event", "data", "id"][..]),
         ("caught-up", json!({ "type": "object" }), &["event", "data", "id"]),
+        ("heartbeat", json!({ "type": "object" }), &["event", "data"]),
         ("gap", schemas.response::<GapJson>(), &["event", "data"]),
         ("failure", schemas.response::<ApiError>(), &["event", "data"]),
     ];
     let events = events.map(|(name, data, required)| {
         let data = json!({ "type": "string", "contentMediaType": JSON, "contentSchema": data });
-        json!({ "required": required, "properties": { "event": { "const": name }, "data": data } })
+        let fields = json!({ "event": { "const": name }, "data": data, "id": { "type": "string" } });
+        json!({ "type": "object", "required": required, "properties": fields })
     });
-    json!({ "type": "object", "properties": { "id": { "type": "string" } }, "oneOf": events })
+    json!({ "oneOf": Vec::from_iter(events.into_iter().chain([json!({ "type": "string" })])) })
 }
 
 fn header(name: &HeaderName, kind: Kind) -> Value {
     const TAG: &str = r#"(W/)?("[0-9]{1,19}"|[0-9]{1,19})"#;
     if name == IF_NONE_MATCH && kind == Kind::Write {
         json!({ "type": "string", "enum": ["*"] })
-    } else if name == IF_MATCH || name == IF_NONE_MATCH {
+    } else if name == IF_MATCH {
         json!({ "type": "string", "pattern": format!(r"^(\*|{TAG}(, ?{TAG})*)$") })
     } else if name == IDEMPOTENCY_KEY {
         json!({ "type": "string", "minLength": 1 })

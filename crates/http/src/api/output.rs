@@ -1,21 +1,24 @@
 //! Encodes responses. Their memory is charged until the socket has taken them (C4).
 
+use std::convert::Infallible;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::stream::{self, Stream, StreamExt};
 use headwater_node::memory::{Account, BufferCharge};
-use headwater_node::offload;
+use headwater_node::{offload, pace};
 use headwater_protocol::{Error, Seqno};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::chunks::{CHUNK_BYTES, Chunks, Deferred, write_json};
 use super::openapi::Schemas;
-use super::route::Kind;
 use super::{ApiError, Result};
 
 pub(super) const JSON: &str = "application/json";
@@ -25,8 +28,15 @@ pub(super) const RAW: &str = "application/octet-stream";
 pub(super) const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The JSON of an entry or a shard, without its data and name.
 pub(super) const ITEM_BYTES: usize = 128;
+/// Hyper takes the next chunk before it has sent all of the previous one.
+const CHUNKS_BYTES: usize = 2 * CHUNK_BYTES;
 /// A connection's basic charge covers a response of this size.
 const UNCHARGED_BYTES: usize = 4 << 10;
+
+/// The OpenAPI media type of raw data.
+pub(super) fn raw_media() -> Value {
+    json!({ "schema": { "type": "string", "format": "binary" } })
+}
 
 /// The result of a handler.
 pub(super) trait Output: Send + 'static {
@@ -56,17 +66,17 @@ pub(super) fn tagged(mut response: Response, head: Seqno) -> Response {
 
 /// A JSON result. It is built when it is encoded, which a large one is on another thread.
 pub(super) struct Json<T> {
-    build: Box<dyn FnOnce() -> T + Send>,
+    build: Box<dyn FnOnce(&mut Deferred) -> T + Send>,
     bytes: usize,
 }
 
 impl<T: Send + 'static> Json<T> {
     pub(super) fn small(value: T) -> Json<T> {
-        Json::new(ITEM_BYTES, || value)
+        Json::new(ITEM_BYTES, |_| value)
     }
 
     /// `bytes` is its likely size.
-    pub(super) fn new(bytes: usize, build: impl FnOnce() -> T + Send + 'static) -> Json<T> {
+    pub(super) fn new(bytes: usize, build: impl FnOnce(&mut Deferred) -> T + Send + 'static) -> Json<T> {
         Json { build: Box::new(build), bytes }
     }
 }
@@ -104,21 +114,37 @@ impl<O: Output> Output for Tagged<O> {
 /// Builds the response bodies of one request.
 pub(super) struct Encoder {
     account: Account,
-    /// P3: the result of a write is sent even if memory is short, because an error would deny that it happened.
+    /// Whether it encodes even if memory is short. An error would deny that a write happened (P3), and a stream has
+    /// waited for its memory.
     is_forced: bool,
 }
 
 impl Encoder {
-    pub(super) fn new(account: Account, kind: Kind) -> Encoder {
-        Encoder { account, is_forced: kind == Kind::Write }
+    pub(super) fn new(account: Account, is_forced: bool) -> Encoder {
+        Encoder { account, is_forced }
     }
 
     pub(super) async fn json<T: Serialize>(
         &self,
         bytes: usize,
-        build: impl FnOnce() -> T,
+        build: impl FnOnce(&mut Deferred) -> T,
     ) -> Result<Response> {
-        Ok(response(JSON, self.encode(bytes, |out| out.json_line(&build())).await?))
+        let mut length = 0;
+        let write = |out: &mut Buffer| {
+            let value = build(&mut out.deferred);
+            out.json_line(&value)?;
+            length = out.data.len() + out.deferred.added_bytes();
+            Ok(())
+        };
+        Ok(match self.encode(bytes, write).await? {
+            Encoded::Buffered(text) => response(JSON, text),
+            chunked => {
+                let mut response =
+                    response(JSON, Body::from_stream(chunked.parts().map(Ok::<_, Infallible>)));
+                response.headers_mut().insert(CONTENT_LENGTH, length.into());
+                response
+            }
+        })
     }
 
     /// Returns what `write` writes. `bytes` is its likely size.
@@ -126,28 +152,30 @@ impl Encoder {
         &self,
         bytes: usize,
         write: impl FnOnce(&mut Buffer) -> io::Result<()>,
-    ) -> Result<Bytes> {
+    ) -> Result<Encoded> {
+        let is_large = bytes > INLINE_BYTES_MAX;
         let mut out = Buffer {
+            deferred: Deferred::new(is_large),
             data: Vec::new(),
             charge: self.account.charge(),
-            source_bytes: bytes,
+            source_bytes: if is_large { bytes + CHUNKS_BYTES } else { bytes },
             is_forced: self.is_forced,
         };
-        out.grow(bytes)?;
-        let written = if bytes > INLINE_BYTES_MAX {
-            Box::pin(offload(|| write(&mut out))).await
-        } else {
-            write(&mut out)
-        };
+        out.grow(if is_large { 2 * UNCHARGED_BYTES } else { bytes })?;
+        let written = if is_large { Box::pin(offload(|| write(&mut out))).await } else { write(&mut out) };
         written.map_err(|error| {
             error.downcast::<Error>().map_or_else(|_| ApiError::unexpected_reply(), Into::into)
         })?;
-        let Buffer { data, mut charge, .. } = out;
+        let Buffer { data, mut charge, deferred, .. } = out;
+        if !deferred.is_empty() {
+            charge.set((data.capacity() + deferred.memory() + CHUNKS_BYTES) as u64);
+            return Ok(Encoded::Chunked(Box::new(Chunks { text: data.into(), deferred }), charge.into()));
+        }
         if charge.bytes() == 0 {
-            return Ok(data.into());
+            return Ok(Encoded::Buffered(data.into()));
         }
         charge.set(data.capacity() as u64);
-        Ok(Bytes::from_owner(Charged { data: data.into(), _charge: charge }))
+        Ok(Encoded::Buffered(Bytes::from_owner(Charged { data: data.into(), _charge: charge })))
     }
 
     /// Charges an entry's data, which a response can keep after the log has dropped it.
@@ -161,20 +189,42 @@ impl Encoder {
     }
 }
 
-struct Charged {
-    data: Bytes,
-    _charge: BufferCharge,
+/// A body, or some events of a stream.
+pub(super) enum Encoded {
+    Buffered(Bytes),
+    Chunked(Box<Chunks>, Arc<BufferCharge>),
 }
 
-impl AsRef<[u8]> for Charged {
+impl Encoded {
+    pub(super) fn parts(self) -> impl Stream<Item = Bytes> {
+        stream::unfold(Some(self), |rest| async {
+            match rest? {
+                Encoded::Buffered(text) => Some((text, None)),
+                Encoded::Chunked(mut chunks, charge) => {
+                    pace().await;
+                    let part = Charged { data: chunks.next()?.into(), _charge: charge.clone() };
+                    Some((Bytes::from_owner(part), Some(Encoded::Chunked(chunks, charge))))
+                }
+            }
+        })
+    }
+}
+
+struct Charged<C> {
+    data: Bytes,
+    _charge: C,
+}
+
+impl<C> AsRef<[u8]> for Charged<C> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
-/// A body that is charged before it grows. Escapes can make JSON six times as large as its data.
+/// A body that is charged before it grows.
 pub(super) struct Buffer {
     data: Vec<u8>,
+    pub(super) deferred: Deferred,
     charge: BufferCharge,
     /// The memory of what is being encoded.
     source_bytes: usize,
@@ -183,7 +233,7 @@ pub(super) struct Buffer {
 
 impl Buffer {
     pub(super) fn json_line(&mut self, value: &impl Serialize) -> io::Result<()> {
-        serde_json::to_writer(&mut *self, value)?;
+        write_json(&mut *self, value)?;
         self.write_all(b"\n")
     }
 

@@ -10,7 +10,7 @@ use super::{ApiError, Result};
 /// The value of one of the two headers.
 pub(super) enum Tags {
     Any,
-    /// At least one.
+    /// At least one for `If-Match`.
     Listed(Vec<Seqno>),
 }
 
@@ -26,6 +26,8 @@ impl Tags {
         Ok(match Vec::from_iter(lines.flat_map(|line| line.split(',')).map(str::trim))[..] {
             [] => None,
             ["*"] => Some(Tags::Any),
+            // A tag that a proxy has changed matches nothing (RFC 9110, 13.1.2). The whole response is always right.
+            ref tags if name == IF_NONE_MATCH => Some(Tags::Listed(tags.iter().filter_map(seqno).collect())),
             ref tags => {
                 Some(Tags::Listed(tags.iter().map(seqno).collect::<Option<_>>().ok_or_else(invalid)?))
             }

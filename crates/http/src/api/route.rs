@@ -11,12 +11,13 @@ use axum::http::{HeaderName, Method, StatusCode};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use headwater_protocol::ShardName;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::call::Call;
+use super::events::LAST_EVENT_ID;
 use super::idempotency::{IDEMPOTENCY_KEY, IdempotencyKey};
 use super::input::Input;
 use super::openapi::{self, Schemas};
@@ -72,31 +73,38 @@ impl Route {
         O: Output,
         F: Future<Output = Result<O>> + Send + 'static,
     {
-        let handler: Box<Handler> = Box::new(move |api, caller, Parts { uri, headers, .. }, shard, body| {
-            Box::pin(async move {
-                let (common, query) = query::parse(uri.query(), kind)?;
-                let encoder = Encoder::new(caller.account.clone(), kind);
-                let (input, _charge) = I::read(body, &caller.account, api.options.entry_bytes_max).await?;
-                let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
-                let key = if kind == Kind::Write { IdempotencyKey::of(&headers)? } else { None };
-                let call = Call {
-                    key: key.clone(),
-                    api: api.clone(),
-                    caller,
-                    headers,
-                    shard,
-                    consistency: common.consistency.unwrap_or_default(),
-                    mode: common.commit,
-                    timeout: common.timeout_ms.map_or(api.timeout, |ms| Duration::from_millis(ms.into())),
-                    arrival: Instant::now(),
-                };
-                let response = match run(call, query, input).await {
-                    Ok(output) => output.respond(&encoder).await,
-                    Err(error) => Err(error),
-                };
-                key.iter().fold(response, |response, key| key.annotate(response))
-            })
-        });
+        let handler: Box<Handler> =
+            Box::new(move |api, mut caller, Parts { uri, headers, .. }, shard, body| {
+                Box::pin(async move {
+                    let (common, query) = query::parse(uri.query(), kind)?;
+                    let encoder = Encoder::new(caller.account.clone(), kind == Kind::Write);
+                    let has_body = !body.is_end_stream();
+                    let (input, _charge) =
+                        I::read(body, &caller.account, api.options.entry_bytes_max).await?;
+                    // A client can take any time to send its body.
+                    if let Some(login) = caller.login.as_mut().filter(|_| has_body) {
+                        login.user = Box::pin(login.renew()).await?;
+                    }
+                    let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
+                    let key = if kind == Kind::Write { IdempotencyKey::of(&headers)? } else { None };
+                    let call = Call {
+                        key: key.clone(),
+                        api: api.clone(),
+                        caller,
+                        headers,
+                        shard,
+                        consistency: common.consistency.unwrap_or_default(),
+                        mode: common.commit,
+                        timeout: common.timeout_ms.map_or(api.timeout, |ms| Duration::from_millis(ms.into())),
+                        arrival: Instant::now(),
+                    };
+                    let response = match run(call, query, input).await {
+                        Ok(output) => output.respond(&encoder).await,
+                        Err(error) => Err(error),
+                    };
+                    key.iter().fold(response, |response, key| key.annotate(response))
+                })
+            });
         let key = (
             IDEMPOTENCY_KEY,
             "A unique id for this write, of up to 255 ASCII characters. A repetition returns the first result.",
@@ -108,6 +116,11 @@ impl Route {
     pub(super) fn header(mut self, header: (HeaderName, &'static str)) -> Route {
         self.headers.push(header);
         self
+    }
+
+    /// Whether it serves a stream at `path`.
+    pub(super) fn streams_at(&self, path: &str) -> bool {
+        self.matches(path).is_some() && self.headers.iter().any(|(name, _)| name == LAST_EVENT_ID)
     }
 
     /// If the path matches, the part that names the shard, if any.

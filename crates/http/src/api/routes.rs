@@ -83,7 +83,12 @@ fn yes() -> bool {
 #[serde(deny_unknown_fields)]
 struct GetOpenApi {}
 
-async fn describe(Call { api, .. }: Call, _: GetOpenApi, (): ()) -> Result<Json<Value>> {
+#[derive(Serialize, JsonSchema)]
+struct OpenApi(#[schemars(with = "serde_json::Map<String, Value>")] Value);
+
+async fn describe(Call { api, .. }: Call, _: GetOpenApi, (): ()) -> Result<Json<OpenApi>> {
     // Generating it takes longer than a slice.
-    Ok(Json::new(INLINE_BYTES_MAX + 1, move || openapi::document(&api.routes, api.authenticator.is_some())))
+    Ok(Json::new(INLINE_BYTES_MAX + 1, move |_| {
+        OpenApi(openapi::document(&api.routes, api.authenticator.is_some()))
+    }))
 }

@@ -59,7 +59,12 @@ impl Peer {
         Ok(account)
     }
 
-    pub(super) fn account(&self) -> Option<&Account> {
+    /// Completes when the node closes the session. Poll it after the connection, which is what starts the session.
+    pub(super) async fn closed(&self) {
+        poll_fn(|_| self.account().map_or(Poll::Pending, Poll::Ready)).await.closed().await;
+    }
+
+    pub(crate) fn account(&self) -> Option<&Account> {
         self.account.get()
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, FutureExt};
+use headwater_node::memory::SocketMeter;
 use headwater_protocol::Error;
 use headwater_security::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,30 +16,38 @@ use tokio::net::TcpStream;
 use super::Peer;
 
 pub(super) struct Socket {
+    /// Set once the session threads' runtime drives the socket.
+    meter: Option<SocketMeter>,
     stream: Stream<TcpStream>,
     peer: Arc<Peer>,
-    /// Whether the session threads' runtime drives the socket.
-    has_moved: bool,
     /// Set while a write is blocked (C4).
     evicted: Option<BoxFuture<'static, Error>>,
 }
 
 impl Socket {
     pub(super) fn new(stream: Stream<TcpStream>, peer: Arc<Peer>) -> Socket {
-        Socket { stream, peer, has_moved: false, evicted: None }
+        Socket { meter: None, stream, peer, evicted: None }
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut Stream<TcpStream>>> {
-        if !self.has_moved && self.peer.has_moved() {
+        if self.meter.is_none() && self.peer.has_moved() {
+            let is_encrypted = matches!(self.stream, Stream::Encrypted(_));
             let socket = match &mut self.stream {
                 Stream::Plain(socket) => socket,
                 Stream::Encrypted(tls) => tls.get_mut().0,
             };
             // The duplicate registers with the current runtime.
             *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
-            self.has_moved = true;
+            self.meter = self.peer.account().map(|account| SocketMeter::new(socket, is_encrypted, account));
         }
         Ok(Pin::new(&mut self.stream))
+    }
+
+    /// Hyper writes or flushes whenever its task runs, so both call this.
+    fn poll_meter(&mut self, cx: &mut Context<'_>, written: usize) -> io::Result<()> {
+        let Some(meter) = &mut self.meter else { return Ok(()) };
+        meter.wrote(written);
+        if let Poll::Ready(error) = meter.poll_stalled(cx) { Err(error) } else { Ok(()) }
     }
 }
 
@@ -66,6 +75,7 @@ impl AsyncWrite for Socket {
             Stream::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, parts),
             Stream::Encrypted(tls) => Pin::new(tls).poll_write_vectored(cx, parts),
         };
+        self.poll_meter(cx, if let Poll::Ready(Ok(bytes)) = written { bytes } else { 0 })?;
         let Some(account) = self.peer.account().filter(|_| written.is_pending()).cloned() else {
             self.evicted = None;
             return written;
@@ -81,6 +91,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_meter(cx, 0)?;
         self.stream()?.poll_flush(cx)
     }
 

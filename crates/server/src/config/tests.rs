@@ -44,6 +44,11 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
+    (
+        "http_origins",
+        &["toml:['HTTPS://A:443/', 'http://[::1]:81'] => https://a,http://[::1]:81", "off => "],
+        &["*", "null", "a:80", "http://a/b", "https://*.a", "http://a:x"],
+    ),
     ("http_hosts", &["toml:['a', 'b.c'] => a,b.c", "off => "], &["a:80", "http://a", "*.a"]),
     ("anonymous", &["Local => local", "toml:true => on"], &["all", "no", "toml:false"]),
     ("rdma", &["AUTO => auto", "toml:false => off", "None => off", " Rxe0 => Rxe0"], &["toml:[]"]),
@@ -132,7 +137,7 @@ fn variable(key: &str) -> String {
 /// Each source that can express `text`, as errors name it, and its result.
 fn from_each_source(key: &str, text: &str) -> Vec<(String, Result<Value, String>)> {
     let first = match key {
-        "http_hosts" => "http_api = true",
+        "http_hosts" | "http_origins" => "http_api = true",
         _ if key.starts_with("etcd_") => "etcd = 'a:1'",
         _ => "# Saved on Windows",
     };
@@ -271,6 +276,7 @@ fn http_settings_without_an_effect_are_refused() {
     for (flags, setting) in [
         (&["--http-api=on", "--http-listen=off"][..], "http_api"),
         (&["--pg-forward-writes=on", "--pg-listen=off"], "pg_forward_writes"),
+        (&["--http-origins=http://a"], "http_origins"),
         (&["--http-hosts=a"], "http_hosts"),
         (&["--http-api=on", "--http-hosts=a", "--secret-file=secret"], "http_hosts"),
     ] {

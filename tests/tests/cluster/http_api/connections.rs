@@ -58,6 +58,21 @@ async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
         "{refusal}"
     );
 
+    // An `EventSource` would give up at that status.
+    let mut streams = Vec::new();
+    for request in ["/feed | Accept: text/event-stream", "/watch/a | Last-Event-ID: 0-0"] {
+        let event = loop {
+            let mut stream = Http::at(&address).await.stream(request).await;
+            match stream.next().await.unwrap() {
+                // The permit of one of the test's status requests has become free.
+                event if event.starts_with("event: caught-up") && streams.len() < 5 => streams.push(stream),
+                event => break event,
+            }
+        };
+        assert!(event.starts_with("event: failure\nretry: ") && event.contains("connections_max"), "{event}");
+    }
+    drop(streams);
+
     // Silent connections evict only each other, and then time out.
     let mut silent = join_all((0..50).map(|_| Http::at(&address))).await;
     assert_eq!(get(&address, "/readyz", "").await.0, 200);

@@ -60,6 +60,8 @@ async fn a_head_has_an_etag_that_conditions_reads_and_writes() {
         }
         http.call("PUT /shards/a/b | If-None-Match: *", "x").await.error(412, "mismatch");
         assert_eq!(http.get("/shards/a/b | If-None-Match: \"5\"").await.status, 304);
+        assert_eq!(http.get("/shards/a/b | If-None-Match: \"5-gzip\"").await.status, 200);
+        assert_eq!(http.get("/shards/a/b | If-None-Match: \"5-gzip\", \"5\"").await.status, 304);
         assert_eq!(http.get("/shards/a/b | If-None-Match: \"4\"").await.ok()["entry"]["data_base64"], "/wA=");
         let raw = http.get("/shards/a/b | Accept: application/json;q=0.5, application/octet-stream").await;
         assert!(raw.body == b"\xff\0" && raw.headers.contains_key("headwater-lsn"), "{raw:?}");

@@ -178,3 +178,22 @@ async fn p5_a_strong_stream_does_not_stay_silent_on_a_node_that_is_cut_off() {
     strong.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
     assert_eq!(strong.stream(&resumption).await.event("message").await, weak.event("message").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_continue_while_a_feed_skips_changes() {
+    let cluster = cluster(&[], 0).await;
+    let mut feed =
+        Http::to(&cluster.rw).await.stream("/feed?since=2200-01-01T00:00:00Z&heartbeat=true").await;
+    feed.event("caught-up").await;
+    let mut writer = Http::to(&cluster.rw).await;
+    let writes = async {
+        loop {
+            writer.call("POST /shards/a", "x").await.ok();
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        event = feed.event("heartbeat") => assert_eq!(event, (String::new(), json!({}))),
+        () = writes => {}
+    }
+}

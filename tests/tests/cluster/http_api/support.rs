@@ -96,7 +96,7 @@ impl Http {
     pub(crate) async fn receive_head(&mut self) -> Response {
         let (status, mut headers) = (self.line().await[9..12].parse().unwrap(), HashMap::new());
         while let Some((name, value)) = self.line().await.split_once(": ") {
-            headers.insert(name.into(), value.into());
+            headers.insert(name.to_lowercase(), value.into());
         }
         Response { status, headers, body: Vec::new() }
     }
@@ -128,10 +128,15 @@ impl Http {
 
     /// The text of the next event or comment, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> Option<String> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.events.windows(2).position(|pair| pair == b"\n\n") {
-                return Some(String::from_utf8(self.events.drain(..end + 2).collect()).unwrap());
+            if self.events[searched..].contains(&b'\n')
+                && let Some(end) = self.events[searched..].windows(2).position(|pair| pair == b"\n\n")
+            {
+                let rest = self.events.split_off(searched + end + 2);
+                return Some(String::from_utf8(std::mem::replace(&mut self.events, rest)).unwrap());
             }
+            searched = self.events.len().saturating_sub(1);
             let size = usize::from_str_radix(&self.line().await, 16).unwrap();
             let chunk = self.bytes(size + 2).await;
             self.events.extend(Some(&chunk[..size]).filter(|_| size > 0)?);

@@ -9,7 +9,7 @@ use super::*;
 const ENTRIES: u32 = 8000;
 
 /// Sends `request`, and stops reading at the start of its response.
-async fn paused(node: &Node, request: Request) -> TcpStream {
+pub(super) async fn paused(node: &Node, request: Request) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
     let mut stream = socket.connect(node.address().parse().unwrap()).await.unwrap();

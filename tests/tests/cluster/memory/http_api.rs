@@ -5,7 +5,7 @@ use crate::http_api::support::{API, Http};
 
 const ENTRY_BYTES: usize = 1 << 20;
 
-async fn limited_rw(dir: &Path) -> Node {
+pub(super) async fn limited_rw(dir: &Path) -> Node {
     let mut rw = rw(dir);
     for (flag, value) in API {
         rw.set(flag, value);

@@ -7,7 +7,7 @@ from typing import Any
 import requests
 import schemathesis
 from schemathesis import BaseSchema, Case, HookContext, Response
-from schemathesis.core.failures import Failure, ServerError
+from schemathesis.core.failures import AcceptedNegativeData, Failure, ServerError
 from schemathesis.openapi.checks import RejectedPositiveData
 
 # Each parameter excludes the listed ones.
@@ -111,6 +111,9 @@ def filter_failure(_: HookContext, failure: Failure, case: Case, response: Respo
     if isinstance(failure, ServerError):
         # These are the documented results of a deadline that is too short.
         return not (response.status_code in (503, 504) and has_timeout(case, range(5000), default=False))
+    if isinstance(failure, AcceptedNegativeData) and case.path == "/v1/shards/{shard}":
+        # An entry can be any data. The document calls JSON an object only for code generators.
+        return case.media_type != "application/json" or isinstance(case.body, dict)
     if isinstance(failure, RejectedPositiveData) and response.status_code == 400:
         # The pattern of an ETag limits its digits, not its value.
         if "ETags" in response.text:

@@ -128,3 +128,22 @@ async fn a_foreign_page_cannot_use_cached_credentials() {
     let (node, credentials) = with_user(dir.path(), "writer").await;
     Visitor::new(&node, Some(credentials)).await.assert_only_the_same_origin_passes(&node).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_an_allowed_origin_reads_and_writes_with_credentials() {
+    let (dir, page) = (tempfile::tempdir().unwrap(), listen(empty_page).await);
+    let (mut node, credentials) = with_user(dir.path(), "writer").await;
+    node.kill();
+    node.set("http-origins", format!("http://127.0.0.1:{page}")).start().await;
+    let mut visitor = Visitor::new(&node, Some(credentials.clone())).await;
+    assert_eq!(visitor.attempt("127.0.0.1", listen(empty_page).await), (String::new(), [403; 5]));
+    assert_eq!(visitor.attempt("127.0.0.1", page).0, "events,fetch");
+    // This needs a preflight, which has no credentials.
+    let put = format!(
+        "fetch('http://127.0.0.1:{}/v1/shards/own/a', {{
+           method: 'PUT', headers: {{ 'If-None-Match': '*', Authorization: 'Bearer {credentials}' }},
+         }}).then(response => response.headers.get('ETag'))",
+        visitor.port
+    );
+    assert_eq!(visitor.browser.eval(&put), "\"0\"");
+}

@@ -31,7 +31,7 @@ pub(super) struct Feed {
     /// Start after the LSN of a write or a read.
     after_lsn: Option<u64>,
     /// Start at an RFC 3339 time, or with the next change for `now`.
-    #[schemars(example = &"now", extend("anyOf" = [{ "const": "now" }, { "format": "date-time" }]))]
+    #[schemars(example = &"now", extend("anyOf" = [{ "type": "string", "const": "now" }, { "type": "string", "format": "date-time" }]))]
     since: Option<String>,
     /// Send a `gap` event and continue if entries were removed before the feed reached them, instead of failing.
     #[serde(default)]
@@ -39,6 +39,9 @@ pub(super) struct Feed {
     /// False ends the stream after `caught-up`.
     #[serde(default = "yes")]
     follow: bool,
+    /// Send a `heartbeat` event after 5 idle seconds, instead of a comment that an `EventSource` does not report.
+    #[serde(default)]
+    heartbeat: bool,
 }
 
 /// The changes of one commit.
@@ -74,7 +77,7 @@ pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Chang
         start: start.into(),
         consistency: call.consistency,
     };
-    Ok(Events::start(call, |producer| produce(producer, operation, query)))
+    Ok(Events::start(call, query.heartbeat, |producer| produce(producer, operation, query)))
 }
 
 async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> Result<()> {
@@ -116,12 +119,8 @@ fn write_commits(out: &mut Buffer, batch: &FeedBatch) -> io::Result<()> {
     while let Some(commit @ [.., last]) = commits.next() {
         let position =
             if commits.peek().is_some() { batch.position_after(last) } else { batch.position.clone() };
-        write_event(
-            out,
-            "message",
-            Some(&position),
-            &Changes { changes: commit.iter().map(Into::into).collect() },
-        )?;
+        let changes = commit.iter().map(|change| out.deferred.take(change.into())).collect();
+        write_event(out, "message", Some(&position), &Changes { changes })?;
     }
     Ok(())
 }

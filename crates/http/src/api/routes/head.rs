@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 
 use super::ReadState;
 use crate::api::call::Call;
+use crate::api::chunks::Deferred;
 use crate::api::openapi::Schemas;
-use crate::api::output::{Encoder, JSON, Json, Output, RAW, Tagged, estimate, response, tagged};
+use crate::api::output::{Encoder, JSON, Json, Output, RAW, Tagged, estimate, raw_media, response, tagged};
 use crate::api::precondition::Tags;
 use crate::api::{ApiError, Result};
 
@@ -82,7 +83,10 @@ impl Output for Found {
         let lsn = [("headwater-lsn", reflects.lsn.get())];
         let response = match form {
             Form::Json => {
-                let head = || Head { entry: EntryJson::new(&entry, meta), state: reflects.into() };
+                let head = |deferred: &mut Deferred| Head {
+                    entry: deferred.take(EntryJson::new(&entry, meta)),
+                    state: reflects.into(),
+                };
                 encoder.json(estimate([entry.data.len()]), head).await?
             }
             Form::Raw => (lsn, response(RAW, encoder.hold(entry.data)?)).into_response(),
@@ -93,7 +97,7 @@ impl Output for Found {
 
     fn describe(schemas: &mut Schemas) -> Value {
         let mut responses = Tagged::<Json<Head>>::describe(schemas);
-        responses["200"]["content"][RAW] = json!({});
+        responses["200"]["content"][RAW] = raw_media();
         responses["200"]["headers"]["Headwater-Lsn"] = json!({ "description": "With raw data, the LSN that the read reflects.", "schema": { "type": "integer" } });
         responses["304"] = json!({ "description": "The head has one of the ETags in If-None-Match." });
         responses

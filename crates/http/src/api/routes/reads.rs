@@ -55,9 +55,11 @@ pub(super) async fn scan(call: Call, query: Scan, (): ()) -> Result<Json<Entries
     let (Reply::Scan { entries, more, reflects }, metas) = call.read(read).await? else {
         return Err(ApiError::unexpected_reply());
     };
-    Ok(Json::new(estimate(entries.iter().map(|entry| entry.data.len())), move || {
-        let entries =
-            entries.iter().enumerate().map(|(index, entry)| EntryJson::new(entry, metas.get(index)));
+    Ok(Json::new(estimate(entries.iter().map(|entry| entry.data.len())), move |deferred| {
+        let entries = entries
+            .iter()
+            .enumerate()
+            .map(|(index, entry)| deferred.take(EntryJson::new(entry, metas.get(index))));
         Entries { entries: entries.collect(), more, state: reflects.into() }
     }))
 }
@@ -100,7 +102,7 @@ pub(super) async fn list(call: Call, query: ListShards, (): ()) -> Result<Json<S
     let (Reply::List { shards, more, reflects }, _) = call.read(read).await? else {
         return Err(ApiError::unexpected_reply());
     };
-    Ok(Json::new(estimate(shards.iter().map(|shard| shard.name.as_str().len())), move || {
+    Ok(Json::new(estimate(shards.iter().map(|shard| shard.name.as_str().len())), move |_| {
         let shards = shards.iter().map(|shard| ShardJson::new(&shard.name, Some(shard)));
         Shards { shards: shards.collect(), more, state: reflects.into() }
     }))
@@ -116,8 +118,10 @@ pub(super) struct GetHeads {}
 pub(super) struct HeadsRequest {
     #[schemars(length(max = HEADS_MAX), example = ["orders-1", "orders-2"])]
     shards: Vec<Name>,
-    /// False returns only the bounds.
+    /// False returns only the bounds. The default is true.
     #[serde(default = "yes")]
+    // Some code generators require a field that has a default.
+    #[schemars(transform = |schema: &mut schemars::Schema| drop(schema.remove("default")))]
     data: bool,
 }
 
@@ -140,9 +144,10 @@ pub(super) async fn heads(
         return Err(ApiError::unexpected_reply());
     };
     let data = shards.iter().flatten().filter_map(|info: &ShardInfo| Some(info.head_data.as_ref()?.len()));
-    Ok(Json::new(estimate(names.iter().map(|name| name.as_str().len()).chain(data)), move || {
+    Ok(Json::new(estimate(names.iter().map(|name| name.as_str().len()).chain(data)), move |deferred| {
         let heads = names.iter().zip(&shards).enumerate();
-        let heads = heads.map(|(index, (name, info))| HeadJson::new(name, info.as_ref(), metas.get(index)));
+        let heads = heads
+            .map(|(index, (name, info))| deferred.take(HeadJson::new(name, info.as_ref(), metas.get(index))));
         Heads { shards: heads.collect(), state: reflects.into() }
     }))
 }

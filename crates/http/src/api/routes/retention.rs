@@ -49,7 +49,7 @@ pub(super) async fn list(call: Call, _: ListRetention, (): ()) -> Result<Json<Po
     else {
         return Err(ApiError::unexpected_reply());
     };
-    Ok(Json::new(estimate(policies.iter().map(|policy| policy.prefix.len())), move || {
+    Ok(Json::new(estimate(policies.iter().map(|policy| policy.prefix.len())), move |_| {
         let json = |RetentionPolicy { prefix, max_entries, max_bytes, max_age_ms, .. }| Policy {
             prefix,
             max_entries,

@@ -27,6 +27,9 @@ pub(super) struct Watch {
     /// False ends the stream after `caught-up`.
     #[serde(default = "yes")]
     follow: bool,
+    /// Send a `heartbeat` event after 5 idle seconds, instead of a comment that an `EventSource` does not report.
+    #[serde(default)]
+    heartbeat: bool,
 }
 
 /// An event's id, written `NEXT-LSN` or `NEXT-LSN-TIME`. Clients store it, so the text must stay readable.
@@ -73,7 +76,7 @@ impl FromStr for Position {
 pub(super) async fn watch(call: Call, query: Watch, (): ()) -> Result<Events<EntryJson>> {
     let from = query.from.map(|from| Position { next: Seqno::from(from).get(), ..Position::default() });
     let start = last_event_id(&call)?.or(from);
-    Ok(Events::start(call, |producer| produce(producer, start, query.follow)))
+    Ok(Events::start(call, query.heartbeat, |producer| produce(producer, start, query.follow)))
 }
 
 async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) -> Result<()> {
@@ -110,7 +113,8 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
         let write = |out: &mut Buffer| {
             entries.iter().enumerate().try_for_each(|(index, entry)| {
                 position = Position::after(entry.seqno, metas.get(index), ids_since);
-                write_event(out, "message", Some(&position), &EntryJson::new(entry, metas.get(index)))
+                let entry = out.deferred.take(EntryJson::new(entry, metas.get(index)));
+                write_event(out, "message", Some(&position), &entry)
             })
         };
         producer.send(estimate(entries.iter().map(|entry| entry.data.len())), write).await?;

@@ -149,7 +149,7 @@ pub(super) async fn commit(
     match call.write(&Write::Commit(commit.clone()), |outcome, _| outcome, forward).await? {
         Outcome::Committed { lsn, effects } => {
             let bytes = estimate(commit.operations.iter().map(|operation| operation.shard().as_str().len()));
-            Ok(Json::new(bytes, move || Committed {
+            Ok(Json::new(bytes, move |_| Committed {
                 effects: EffectJson::all(&commit, &effects),
                 lsn: lsn.get(),
             }))
