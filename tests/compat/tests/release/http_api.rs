@@ -50,7 +50,9 @@ impl Section<'_> {
         let target = schema["$ref"].as_str().map(|target| self.document.pointer(&target[1..]).expect(target));
         let parts =
             ["allOf", "anyOf", "oneOf", "contentSchema"].into_iter().flat_map(|key| items(&schema[key]));
-        for part in parts.chain(target) {
+        // A condition without an alternative always applies.
+        let constraint = schema.get("if").filter(|_| schema["else"] == false);
+        for part in parts.chain(target).chain(constraint) {
             self.schema(name, part, direction);
         }
         let types = items(&schema["type"]).iter().map(|kind| kind.as_str().unwrap().to_owned());

@@ -79,19 +79,28 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
         assert!(matches!(written, Ok(Cas::Committed(..))), "{index}: {written:?}");
     }
     assert_eq!(idle.last_mut().unwrap().failure().await["retryable"], true);
-    rw.until_report("the connections have closed", |report| {
-        report.memory.as_ref().is_some_and(|memory| memory.client_bytes < memory.client_budget_bytes / 8 * 9)
-    })
-    .await;
+    // There is room for one such entry at a time. The node releases closed connections and sent responses a little
+    // after their clients have seen them.
+    let has_room = async || {
+        let fits = |memory: &MemoryStatus| {
+            memory.client_bytes + BYTES as u64 / 4 * 5 < memory.client_budget_bytes / 4 * 5
+        };
+        rw.until_report("the idle connections leave room", |report| report.memory.as_ref().is_some_and(fits))
+            .await;
+    };
+    has_room().await;
     http.call("POST /shards/quiet", "x").await.ok();
     idle[0].event("message").await;
 
     let head = native.head(&name("largest"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data.len(), BYTES);
+    has_room().await;
     let row = sql.query_one("SELECT data FROM consensus WHERE shard = 'largest'", &[]).await.unwrap();
     assert_eq!(row.get::<_, &[u8]>(0).len(), BYTES);
     let text = "\u{7}".repeat(BYTES);
+    has_room().await;
     assert!(http.get("/shards/largest").await.ok()["entry"]["data"] == text);
+    has_room().await;
     assert!(http.get("/entries/largest").await.ok()["entries"][0]["data"] == text);
     assert!(feed.stream("/feed?prefix=largest").await.event("message").await.1["changes"][0]["data"] == text);
 }
