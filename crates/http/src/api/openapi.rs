@@ -129,10 +129,11 @@ fn event(message: Value, schemas: &mut Schemas) -> Value {
     ];
     let events = events.map(|(name, data, required)| {
         let data = json!({ "type": "string", "contentMediaType": JSON, "contentSchema": data });
-        let fields = json!({ "event": { "const": name }, "data": data, "id": { "type": "string" } });
+        let fields = json!({ "event": { "const": name }, "data": data });
         json!({ "type": "object", "required": required, "properties": fields })
     });
-    json!({ "oneOf": Vec::from_iter(events.into_iter().chain([json!({ "type": "string" })])) })
+    let forms = Vec::from_iter(events.into_iter().chain([json!({ "type": "string" })]));
+    json!({ "properties": { "id": { "type": "string" } }, "oneOf": forms })
 }
 
 fn header(name: &HeaderName, kind: Kind) -> Value {
