@@ -27,7 +27,7 @@ const INTERVAL: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration:
 
 /// Follows one socket's backlog. Drop it before the socket.
 ///
-/// Invariant: the charge covers the send queue, except for about two [`INCLUDED_BYTES`]. While there is a backlog, it also
+/// Invariant: the charge covers the send queue, except for about 16 KiB. While there is a backlog, it also
 /// covers the receive queue, because the connection may then leave requests unread.
 #[non_exhaustive]
 pub struct SocketMeter {
