@@ -282,7 +282,7 @@ impl Cluster {
         if (is_upgraded || !self.starts_in_older_format()) && has_commits && counts.feed_changes == 0 {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
-        self.heal().await?;
+        self.heal_until_stable().await?;
         let retained = match retention {
             Some(workload) => workload.finish().await?,
             None => retention::Model::default(),
@@ -474,6 +474,19 @@ impl Cluster {
     /// Puts everything right, and waits until the cluster is well. Returns the RW.
     async fn heal(&mut self) -> Result<usize, String> {
         self.heal_with(Recovery::PATIENT).await
+    }
+
+    /// F17: without etcd, a restarted RW can take its role back from a healthy cluster. The final checks use single
+    /// connections, which that switchover would close.
+    async fn heal_until_stable(&mut self) -> Result<(), String> {
+        /// Twice the interval at which that node checks whether it has caught up.
+        const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
+        self.heal().await?;
+        if self.etcd.is_none() {
+            tokio::time::sleep(SWITCH_BACK_MAX).await;
+            self.heal().await?;
+        }
+        Ok(())
     }
 
     async fn heal_with(&mut self, recovery: Recovery) -> Result<usize, String> {
