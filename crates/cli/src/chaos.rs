@@ -23,6 +23,7 @@ use crate::signals::Signals;
 mod catalog;
 mod cluster;
 mod crash_points;
+mod endpoints;
 mod faults;
 mod files;
 mod liveness;
@@ -112,6 +113,8 @@ struct Chaos {
     load: Option<Load>,
     history: Arc<History>,
     began: Instant,
+    /// When the cluster last recovered.
+    healed_at: Instant,
     said: Vec<String>,
     report: Report,
 }
@@ -133,6 +136,7 @@ impl Chaos {
             load: Some(load),
             history,
             began: Instant::now(),
+            healed_at: Instant::now(),
             said: Vec::new(),
             report: Report::new(seed, args),
         })
@@ -162,11 +166,14 @@ impl Chaos {
     /// All of it. An error says what the cluster did not do.
     async fn exercise_and_judge(&mut self, args: &ChaosArgs) -> Result<(), String> {
         let exercised = async {
-            let rw = self.exercise(args).await;
+            let exercised = self.exercise(args).await;
             // After a failure, the clients need a repaired cluster to settle their last writes.
             self.cluster.restore();
             self.stop_load().await;
-            self.compare(rw?).await
+            exercised?;
+            self.cluster.endpoints.check()?;
+            let rw = self.stable_rw().await?;
+            self.compare(rw).await
         };
         // What the helpers of tests find impossible they say by a panic.
         let held = AssertUnwindSafe(exercised).catch_unwind().await;
@@ -181,8 +188,8 @@ impl Chaos {
         }
     }
 
-    /// Disturbs a cluster until its time is over. Gives the node that reigns then.
-    async fn exercise(&mut self, args: &ChaosArgs) -> Result<usize, String> {
+    /// Disturbs a cluster until its time is over.
+    async fn exercise(&mut self, args: &ChaosArgs) -> Result<(), String> {
         self.cluster.start().await?;
         let mut rw = self.heal(Recovery::PATIENT).await?;
         self.start_load().await;
@@ -214,6 +221,7 @@ impl Chaos {
             rw = self.heal(Recovery::PATIENT).await?;
             self.prune_if_due().await?;
             self.undisturbed().await?;
+            self.cluster.endpoints.check()?;
             if let (Some(applications), Some(load)) = (&mut applications, &self.load) {
                 applications.recover(load).await?;
                 self.report.embedded_reads.clone_from(&applications.local_reads);
@@ -226,7 +234,11 @@ impl Chaos {
                 judged += began.elapsed();
             }
         }
-        Ok(rw)
+        if self.report.is_right() {
+            self.cluster.endpoints.until_resumed(self.healed_at).await?;
+            self.say("every node serves writes and strong reads over HTTP and SQL".into());
+        }
+        Ok(())
     }
 
     async fn start_load(&mut self) {
@@ -244,6 +256,7 @@ impl Chaos {
         load.slow_shard(&nodes).await;
         load.pace(ATOMIC_SLOWDOWN * self.pace);
         load.atomic_clients(&nodes, self.report.seed).await;
+        self.cluster.endpoints.start_clients(load, self.pace);
     }
 
     /// A generous estimate of the time in which the writers fill the log between two checkpoints.

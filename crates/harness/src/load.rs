@@ -1,6 +1,7 @@
 //! Clients that keep writing and reading through faults, and record their calls in a history.
 
 pub mod atomic;
+pub mod endpoint;
 mod application;
 mod read_pace;
 
@@ -250,9 +251,14 @@ fn identity(nodes: &[&Node]) -> Identity {
     nodes.first().map(|node| node.identity()).unwrap_or_default()
 }
 
+/// Where the writer that committed `head` truncates, if that is due.
+fn cut_after(head: Seqno) -> Option<Seqno> {
+    let is_due = head.get() > KEPT && head.get().is_multiple_of(KEPT / 2);
+    is_due.then(|| Seqno::new(head.get() - KEPT).expect("it is below a seqno"))
+}
+
 async fn truncate(client: &Client, shard: &ShardName, head: Seqno) {
-    if head.get() > KEPT && head.get().is_multiple_of(KEPT / 2) {
-        let cut = Seqno::new(head.get() - KEPT).expect("it is below a seqno");
+    if let Some(cut) = cut_after(head) {
         // Whatever comes of it is recorded.
         let _ = client.truncate(shard, cut).await;
     }

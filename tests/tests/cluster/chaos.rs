@@ -54,7 +54,10 @@ fn run_briefly(args: &[&str]) -> Value {
     let operations = &report["operations"];
     // How much gets done in that time is the machine's business.
     for kind in ["committed", "mismatched", "strong_reads"] {
-        assert!(operations[kind].as_u64() > Some(0), "{kind}: {report:#}");
+        let [http, sql] = ["http", "sql"].map(|name| report["endpoints"][name][kind].as_u64().unwrap());
+        assert!(operations[kind].as_u64() > Some(http + sql), "native {kind}: {report:#}");
+        // A run waits for a write and a read on both endpoints of its four nodes.
+        assert!(kind == "mismatched" || http.min(sql) >= 4, "{kind}: {report:#}");
     }
     assert!(!report["faults"].as_object().unwrap().is_empty(), "{report:#}");
     assert!(report["without_writes_ms_max"].as_u64() > Some(0), "no fault interrupted writes: {report:#}");
@@ -63,7 +66,7 @@ fn run_briefly(args: &[&str]) -> Value {
 
 #[test]
 fn chaos_loses_nothing_and_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "20"]);
+    let report = run_chaos(&["--seconds", "19"]);
     assert_eq!(
         (&report["etcd"], &report["tls"], &report["elections"]),
         (&false.into(), &false.into(), &0.into())
@@ -74,7 +77,7 @@ fn chaos_loses_nothing_and_shows_nothing_stale() {
 
 #[test]
 fn chaos_with_read_leases_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "15", "--read-lease", "on"]);
+    let report = run_chaos(&["--seconds", "14", "--read-lease", "on"]);
     assert_eq!(report["read_lease"], true);
     assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
 }

@@ -21,6 +21,7 @@ use headwater_protocol::CommitMode;
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
 
+use super::endpoints::Endpoints;
 use super::strace::{Injection, Tracer};
 use super::tls::Credentials;
 use super::{ChaosArgs, files};
@@ -42,6 +43,7 @@ const NODES_MAX: usize = TRANSPORTS.len() + 1;
 /// Four nodes, and at times a clone. Any of them can be the RW.
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
+    pub(super) endpoints: Endpoints,
     /// The network before each, by which the others know it. Clients do not go by it, unless they are told of the RW by an RO.
     proxies: Vec<Arc<Proxy>>,
     etcd: Option<EtcdProcess>,
@@ -75,6 +77,7 @@ impl Cluster {
         let credentials = args.tls.then(|| Credentials::generate(&dir.join("tls"))).transpose();
         let mut cluster = Cluster {
             nodes: Vec::new(),
+            endpoints: Endpoints::default(),
             proxies: Vec::new(),
             etcd: if args.etcd { Some(start_etcd(dir).await?) } else { None },
             etcd_proxies: Vec::new(),
@@ -94,7 +97,8 @@ impl Cluster {
             history: history.clone(),
         };
         for transport in TRANSPORTS {
-            cluster.add(transport).await;
+            let node = cluster.add(transport).await;
+            cluster.endpoints.enable(&mut cluster.nodes[node], cluster.credentials.as_ref());
         }
         Ok(cluster)
     }

@@ -1,12 +1,15 @@
 //! Waits for the cluster to recover after a fault.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use headwater_harness::accidents::Recovery;
 use headwater_harness::health::{self, Unhealthy};
 use headwater_protocol::Epoch;
 
 use super::{Chaos, PATIENCE};
+
+/// Twice the interval at which a restarted RW checks whether it can take its role back.
+const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
 
 impl Chaos {
     /// Ends every fault, and waits until all other nodes follow one RW. Returns that RW.
@@ -23,6 +26,7 @@ impl Chaos {
                 Ok(rw) => {
                     let (ms, name) = (began.elapsed().as_millis(), self.cluster.nodes[rw].name());
                     self.say(format!("   recovered after {ms} ms{last}: {name} is the RW"));
+                    self.healed_at = Instant::now();
                     self.count_elections(rw).await;
                     return Ok(rw);
                 }
@@ -41,6 +45,15 @@ impl Chaos {
                 }
             }
         }
+    }
+
+    /// Returns the RW for the final comparison, whose connections a change of roles would close.
+    pub(super) async fn stable_rw(&mut self) -> Result<usize, String> {
+        // F17: without etcd, a restarted RW can take its role back from a healthy cluster.
+        if !self.report.etcd {
+            tokio::time::sleep_until((self.healed_at + SWITCH_BACK_MAX).into()).await;
+        }
+        self.heal(Recovery::Unattended).await
     }
 
     /// Counts the new epochs in the RW's log. If the RW does not respond, the next call counts them.

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::ops::AddAssign;
 
 use headwater_harness::history::{Case, Counts, Rule, Violation, atomic};
 use headwater_protocol::CommitMode;
@@ -43,6 +44,8 @@ pub(super) struct Report {
     pub(super) skipped: BTreeMap<Fault, String>,
     /// What the clients did.
     operations: Operations,
+    /// The part of `operations` that used HTTP or SQL.
+    pub(super) endpoints: EndpointOperations,
     /// What the clients of the atomic workload did.
     pub(super) atomic: atomic::Counts,
     /// Nodes promoted because the RW was lost, or seemed to be.
@@ -84,7 +87,13 @@ pub(super) struct Report {
 }
 
 #[derive(Serialize, Default)]
-struct Operations {
+pub(super) struct EndpointOperations {
+    pub(super) http: Operations,
+    pub(super) sql: Operations,
+}
+
+#[derive(Serialize, Default)]
+pub(super) struct Operations {
     committed: usize,
     mismatched: usize,
     /// Writes that may have happened.
@@ -93,6 +102,26 @@ struct Operations {
     refused: usize,
     strong_reads: usize,
     weak_reads: usize,
+}
+
+impl AddAssign<Counts> for Operations {
+    fn add_assign(&mut self, counts: Counts) {
+        self.committed += counts.committed;
+        self.mismatched += counts.mismatched;
+        self.unknown += counts.unknown;
+        self.refused += counts.refused;
+        self.strong_reads += counts.strong_reads;
+        self.weak_reads += counts.weak_reads;
+    }
+}
+
+impl Operations {
+    fn summary(&self) -> String {
+        let Operations { committed, mismatched, unknown, refused, strong_reads, .. } = self;
+        format!(
+            "{committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; {strong_reads} strong reads"
+        )
+    }
 }
 
 impl Report {
@@ -112,6 +141,7 @@ impl Report {
             faults: BTreeMap::new(),
             skipped: BTreeMap::new(),
             operations: Operations::default(),
+            endpoints: EndpointOperations::default(),
             atomic: atomic::Counts::default(),
             promotions: 0,
             switchovers: 0,
@@ -222,6 +252,8 @@ impl Report {
              faults: {kinds}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\
+             of these, over HTTP: {}\n\
+             of these, over SQL: {}\n\
              archive: {} objects pruned, {} bytes read for the final scans\n\
              atomic commits: {} committed with {} deletions, {} in conflict, {} rejected; {} entries watched\n{table}",
             units::of(faults, "fault", "faults"),
@@ -232,6 +264,8 @@ impl Report {
             units::of(self.switchovers, "switchover", "switchovers"),
             self.promotions_refused,
             self.without_writes_ms_max,
+            self.endpoints.http.summary(),
+            self.endpoints.sql.summary(),
             self.pruned_objects,
             self.archive_read_bytes,
             self.atomic.committed,

@@ -17,6 +17,7 @@ use super::{Chaos, PATIENCE};
 impl Chaos {
     /// Checks the history so far. An error means that the check could not run.
     pub(super) async fn judge(&mut self) -> Result<(), String> {
+        self.report.endpoints = self.cluster.endpoints.operations();
         let history = self.history.clone();
         let judged = tokio::task::spawn_blocking(move || {
             let (counts, violations) = history.check();
