@@ -36,12 +36,16 @@ async fn a_replaced_or_removed_secret_fails_on_every_endpoint() {
     assert_eq!(accepted(&node, "ann", &old).await, [false; 3]);
     assert_eq!(accepted(&node, "ann", &new).await, [true; 3]);
     assert_eq!(accepted(&node, "ann-2", &successor).await, [true; 3]);
+    connection.status(PATIENCE).await.expect("a new secret does not interrupt open connections");
 
     files.user(&["ann", "--remove"]);
     reload().await;
     assert_eq!(accepted(&node, "ann", &new).await, [false; 3]);
     assert_eq!(accepted(&node, "ann-2", &successor).await, [true; 3]);
-    connection.status(PATIENCE).await.expect("open connections are not interrupted");
+    eventually("the removed user's connection is closed", || async {
+        connection.status(PATIENCE).await.err()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
