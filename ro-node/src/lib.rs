@@ -185,6 +185,7 @@ pub fn run(
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
+        log: state.log.clone().into(),
         health: HealthProbe::of(host),
         endpoints: host.doors.clone(),
         read_lease,

@@ -1,15 +1,17 @@
-//! The RO's request handling: reads at each consistency level, watches, status and control commands.
+//! The RO's request handling: reads, watches, status and control commands.
+
+mod reads;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
-    WriteTarget, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
+    Service, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
@@ -18,11 +20,9 @@ use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
     UpstreamStatus,
 };
-use headwater_protocol::{Consistency, Epoch, Error, Lsn, Served};
-use headwater_replica::Arrival;
+use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use headwater_security::Wire;
-use headwater_shard_log::ShardLog;
-use headwater_timestamp::Nanos;
+use headwater_shard_log::{AsyncLog, ShardLog};
 use headwater_wal::flushing_is_off;
 use headwater_wal::layers::LayerStore;
 use tracing::debug;
@@ -33,6 +33,7 @@ use crate::state::State;
 /// The RO's request handler.
 pub(crate) struct Ro {
     pub(crate) state: Arc<State>,
+    pub(crate) log: AsyncLog,
     pub(crate) node: Uuid,
     pub(crate) name: String,
     pub(crate) address: String,
@@ -51,9 +52,7 @@ impl Service for Ro {
     fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
         let (log, Origin { deadline, account, .. }) = (&self.state.log, origin);
         let replies = match operation {
-            Operation::Read(read, consistency) => {
-                return read.execute(log, origin, |lookup| self.read(lookup, consistency, origin));
-            }
+            Operation::Read(read, consistency) => return read.serve(self, consistency, origin),
             Operation::Write(..) | Operation::LogEnd => return self.not_writable().into(),
             Operation::Status => return Handled::Now(self.status()),
             Operation::Command(json) => return self.command(&json, deadline),
@@ -92,16 +91,11 @@ impl Service for Ro {
         reads: &mut dyn Iterator<Item = Lookup>,
         deadline: Instant,
     ) -> BoxFuture<'static, bool> {
-        self.state.prefetch(reads, deadline)
+        self.state.prefetch(reads.map(LookupQuery::from), deadline)
     }
 
     fn serve_heads(&self, heads: &HeadRun<'_>) {
-        let state = &self.state;
-        if heads.consistency == Consistency::Strong {
-            state.strong_at_once(heads, Arrival::At(state.nanos(heads.arrival)));
-        } else if self.satisfies(heads.consistency) && state.positions.consistent().is_some() {
-            state.answer(heads, Served::Local);
-        }
+        self.serve_run(heads);
     }
 
     fn attach(self: &Arc<Self>, stream: Wire) {
@@ -129,7 +123,7 @@ impl Service for Ro {
 
 impl FeedSource for Ro {
     fn barrier(self: &Arc<Self>, consistency: Consistency, origin: Origin<'_>) -> Handled {
-        self.read(Lookup::Barrier(None), consistency, origin)
+        barrier(self, consistency, origin)
     }
 
     fn position(&self) -> Option<Lsn> {
@@ -162,66 +156,6 @@ impl Ro {
 
     fn not_writable(&self) -> Error {
         Error::NotWritable { rw: self.state.link_info.lock().rw_address.clone() }
-    }
-
-    /// Whether the state is recent enough without a timestamp.
-    fn satisfies(&self, consistency: Consistency) -> bool {
-        let state = &self.state;
-        match consistency {
-            Consistency::Strong => false,
-            Consistency::AtLeast(lsn) => state.positions.applied.get() >= lsn,
-            Consistency::Bounded(age) => fresh_enough(state, age),
-            Consistency::Eventual => true,
-        }
-    }
-
-    fn read(self: &Arc<Self>, query: Lookup, consistency: Consistency, origin: Origin<'_>) -> Handled {
-        let (state, deadline) = (&self.state, origin.deadline);
-        if self.satisfies(consistency) {
-            // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).
-            if state.positions.consistent().is_none()
-                && (state.log.features().has_commits || matches!(query, Lookup::Barrier(None)))
-            {
-                let consistency_point = Lsn::new(state.positions.consistency_point.load(Ordering::Acquire));
-                return self.at_least(query, consistency_point, deadline);
-            }
-            return Handled::Now(state.answer(&query, Served::Local));
-        }
-        let arrived = state.nanos(origin.arrival);
-        match consistency {
-            Consistency::AtLeast(lsn) => self.at_least(query, lsn, deadline),
-            // Served as a strong read that arrived `age` earlier, so both share one implementation and one proof.
-            Consistency::Bounded(age) => {
-                let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
-                self.strong(query, Nanos(arrived.0.saturating_sub(age)), origin)
-            }
-            Consistency::Strong | Consistency::Eventual => self.strong(query, arrived, origin),
-        }
-    }
-
-    fn strong(&self, query: Lookup, arrival: Nanos, origin: Origin<'_>) -> Handled {
-        let since = if origin.has_fetched { Arrival::Fetched(arrival) } else { Arrival::At(arrival) };
-        if let Some(response) = self.state.strong_at_once(&query, since) {
-            return Handled::Now(response);
-        }
-        let (state, deadline) = (self.state.clone(), origin.deadline);
-        let read =
-            async move { state.strong(&query, arrival, deadline).await.unwrap_or_else(|| timed_out(&state)) };
-        Handled::Later(read.boxed())
-    }
-
-    fn at_least(&self, query: Lookup, lsn: Lsn, deadline: Instant) -> Handled {
-        let state = self.state.clone();
-        let read = async move {
-            match tokio::time::timeout_at(deadline.into(), state.reaches(lsn)).await {
-                Ok(()) => {
-                    state.log.ready_for(query.shard()).await;
-                    state.answer(&query, Served::Waited)
-                }
-                Err(_) => timed_out(&state),
-            }
-        };
-        Handled::Later(read.boxed())
     }
 
     fn command(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
@@ -342,27 +276,5 @@ impl Ro {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
         }
-    }
-}
-
-fn fresh_enough(state: &State, age: Duration) -> bool {
-    state.age_us().is_some_and(|us| u128::from(us) <= age.as_micros())
-}
-
-/// Counts and reports a read whose deadline has passed.
-fn timed_out(state: &State) -> Reply {
-    state.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-    Reply::Error(Error::ReplicaBehind { applied: state.positions.applied.get(), why: timeout_reason(state) })
-}
-
-/// Why a read was not served in time.
-fn timeout_reason(state: &State) -> String {
-    let upstream = state.upstream.borrow().clone();
-    match upstream {
-        None => format!("it is not attached to its RW: {}", state.link_info.lock().why),
-        Some(upstream) if upstream.lease_left_us() == 0 => {
-            "its lease has expired because the RW has not renewed it".into()
-        }
-        Some(_) => "timed out waiting for replication".into(),
     }
 }

@@ -230,6 +230,7 @@ pub fn run_epoch(
     });
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
     let service = Arc::new(Rw {
+        log: committer.log.clone().into(),
         committer: committer.clone(),
         wal: wal.clone(),
         attacher: attacher.clone(),

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
+use headwater_shard_log::Whole;
 use tokio::time::{sleep, timeout};
 
 use crate::service::Rw;
@@ -72,8 +73,7 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
 /// Waits until the change at `lsn` has committed, and shows the policies in the status.
 async fn load_policies(rw: &Rw, lsn: Lsn) -> Policies {
     rw.committer.visible().reached(lsn.max(rw.wal.recovered())).await;
-    rw.committer.log.ready().await;
-    let loaded = Policies::load(&rw.committer.log);
+    let loaded = Policies::load(&*rw.log.view(Whole).await);
     let count = loaded.as_ref().map_or(0, |(policies, _)| policies.all().len());
     rw.retention.status.lock().policies = count as u64;
     if count == 0 {

@@ -3,18 +3,17 @@
 mod commands;
 pub(crate) mod commit_mode;
 mod identified;
+mod reads;
 mod writes;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::FutureExt;
 use headwater_archive::Archiver;
 use headwater_failover::quorum::Quorum;
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service, Stop,
-    Timer, Write, WriteTarget, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Operation, Origin, Reply, Service, Stop, Timer,
+    Write, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::order::Pledge;
@@ -23,22 +22,22 @@ use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role, Tolerance};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
-use headwater_shard_log::{Query, ShardLog};
+use headwater_shard_log::{AsyncLog, ShardLog};
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
-use crate::lease::leader::{Fence, guarded, needs_leader_lease};
+use crate::lease::leader::{Fence, guarded};
 use crate::replication::attach::{Attacher, Stream};
 use crate::retention::progress::Progress;
 use crate::retention::timekeeper::Timekeeper;
 use crate::write::commit::Committer;
-use crate::write::condition::ros;
 
 /// The RW's request handler.
 pub(crate) struct Rw {
     pub(crate) committer: Arc<Committer>,
+    pub(crate) log: AsyncLog,
     pub(crate) wal: Arc<Wal>,
     pub(crate) attacher: Arc<Attacher>,
     /// The PostgreSQL and HTTP addresses.
@@ -65,9 +64,7 @@ impl Service for Rw {
     fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
         let (log, Origin { deadline, account, .. }) = (&self.committer.log, origin);
         match operation {
-            Operation::Read(read, consistency) => {
-                read.execute(log, origin, |lookup| self.guarded_read(lookup, consistency, deadline))
-            }
+            Operation::Read(read, consistency) => read.serve(self, consistency, origin),
             Operation::Write(Write::Identified(write), mode) => self.write_identified(*write, mode, origin),
             Operation::Write(write, mode) => self.write(write, None, mode, deadline),
             Operation::LogEnd => Handled::Now(Reply::Commit(Outcome::Committed {
@@ -75,7 +72,7 @@ impl Service for Rw {
                 effects: Vec::new(),
             })),
             Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.committer.is_confirmed() => {
-                self.unconfirmed()
+                self.unconfirmed().into()
             }
             Operation::Watch { shard, from, with_meta } => {
                 Handled::Stream(stream_entries(log.clone(), shard, from, with_meta, account))
@@ -110,7 +107,7 @@ impl Service for Rw {
     /// The leases are checked first, as for a barrier: the state then has every write that any RW had acknowledged when
     /// the reads arrived (E3).
     fn serve_heads(&self, heads: &HeadRun<'_>) {
-        let Committer { log, quorum_lease, .. } = &*self.committer;
+        let quorum_lease = &self.committer.quorum_lease;
         let is_current = match heads.consistency {
             _ if !self.committer.is_confirmed() => false,
             Consistency::Eventual => true,
@@ -121,9 +118,8 @@ impl Service for Rw {
                     && self.fence.as_ref().is_none_or(|fence| fence.holds())
             }
         };
-        if is_current {
-            self.counters
-                .count_reads(Served::Rw, heads.execute(log, self.committer.visible().get(), Served::Rw).0);
+        if is_current && let Some(view) = self.log.try_view(heads) {
+            self.counters.count_reads(Served::Rw, view.execute(self.committer.visible().get(), Served::Rw).0);
         }
     }
 
@@ -160,7 +156,7 @@ impl Service for Rw {
 
 impl FeedSource for Rw {
     fn barrier(self: &Arc<Self>, consistency: Consistency, origin: Origin<'_>) -> Handled {
-        self.guarded_read(Lookup::Barrier(None), consistency, origin.deadline)
+        barrier(self, consistency, origin)
     }
 
     fn position(&self) -> Option<Lsn> {
@@ -177,81 +173,6 @@ impl Rw {
     fn guarded(&self, handled: Handled) -> Handled {
         let Some(fence) = &self.fence else { return handled };
         guarded(fence, handled)
-    }
-
-    fn guarded_read(
-        self: &Arc<Self>,
-        lookup: Lookup,
-        consistency: Consistency,
-        deadline: Instant,
-    ) -> Handled {
-        let handled = self.read(lookup, consistency, deadline);
-        if needs_leader_lease(consistency) { self.guarded(handled) } else { handled }
-    }
-
-    fn read(self: &Arc<Self>, lookup: Lookup, consistency: Consistency, deadline: Instant) -> Handled {
-        if !self.committer.is_confirmed() {
-            return self.unconfirmed();
-        }
-        let lsn = match consistency {
-            Consistency::Strong => return Handled::Now(self.newest(&lookup, Duration::ZERO)),
-            Consistency::Bounded(age) => return Handled::Now(self.newest(&lookup, age)),
-            Consistency::Eventual => return Handled::Now(self.execute_lookup(&lookup)),
-            Consistency::AtLeast(lsn) => lsn,
-        };
-        if self.committer.visible().get() >= lsn {
-            return Handled::Now(self.execute_lookup(&lookup));
-        }
-        let rw = self.clone();
-        let wait = async move {
-            match tokio::time::timeout_at(deadline.into(), rw.committer.visible().reached(lsn)).await {
-                Ok(()) => {
-                    rw.committer.log.ready_for(lookup.shard()).await;
-                    rw.execute_lookup(&lookup)
-                }
-                Err(_) => {
-                    rw.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                    let applied = rw.committer.visible().get();
-                    let why = format!("timed out waiting for LSN {lsn}, which this RW has not committed");
-                    Reply::Error(Error::ReplicaBehind { applied, why })
-                }
-            }
-        };
-        Handled::Later(wait.boxed())
-    }
-
-    fn execute_lookup(&self, lookup: &Lookup) -> Reply {
-        self.counters.count_reads(Served::Rw, 1);
-        let visible = self.committer.visible().get();
-        lookup.execute(&self.committer.log, visible, Served::Rw).0
-    }
-
-    /// The error of every read until the ROs have confirmed the recovered log.
-    fn unconfirmed(&self) -> Handled {
-        let needed = ros(self.committer.settings.default.replicas());
-        let why = format!("this RW has just started, and needs {needed} to confirm its log");
-        self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-        Error::ReplicaBehind { applied: self.committer.visible().get(), why }.into()
-    }
-
-    /// Executes the lookup, and then checks that the state was the newest at most `age` ago (E3).
-    fn newest(&self, lookup: &Lookup, age: Duration) -> Reply {
-        let applied = self.committer.visible().get();
-        let (response, _) = lookup.execute(&self.committer.log, applied, Served::Rw);
-        if self.stop.is_stopped() {
-            // Another node may already be the RW.
-            return Reply::Error(Error::Stopping);
-        }
-        match self.committer.quorum_lease.refusal(age) {
-            None => {
-                self.counters.count_reads(Served::Rw, 1);
-                response
-            }
-            Some(why) => {
-                self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-                Reply::Error(Error::ReplicaBehind { applied, why })
-            }
-        }
     }
 
     fn tolerance(&self) -> Tolerance {

@@ -32,18 +32,28 @@ impl Client {
     ///
     /// It needs the role `admin`, access to the prefix and log format 3. It is safe to repeat.
     pub async fn set_retention(&self, policy: &RetentionPolicy) -> Result<bool, ClientError> {
-        let request = Request::SetRetention { policy: Box::new(policy.clone()), mode: self.commit };
-        self.write_once(change(request), self.expiry()).await
+        self.change_retention(policy, false).await.map(has_effect)
     }
 
     /// Like [`Client::set_retention`], to remove the policy for exactly this prefix. One with a shorter prefix then
     /// applies.
     pub async fn remove_retention(&self, prefix: &str) -> Result<bool, ClientError> {
-        self.write_once(
-            change(Request::RemoveRetention { prefix: prefix.into(), mode: self.commit }),
-            self.expiry(),
-        )
-        .await
+        self.change_retention(&RetentionPolicy::new(prefix), true).await.map(has_effect)
+    }
+
+    /// Internal: sets or removes a policy, for a node that forwards the change.
+    #[doc(hidden)]
+    pub async fn change_retention(
+        &self,
+        policy: &RetentionPolicy,
+        is_removal: bool,
+    ) -> Result<Outcome, ClientError> {
+        let request = if is_removal {
+            Request::RemoveRetention { prefix: policy.prefix.clone(), mode: self.commit }
+        } else {
+            Request::SetRetention { policy: Box::new(policy.clone()), mode: self.commit }
+        };
+        self.write_once(change(request), self.expiry()).await
     }
 
     /// The policies whose prefixes overlap the user's.
@@ -59,11 +69,15 @@ impl Client {
     }
 }
 
-fn change(request: Request) -> Operation<bool, Request> {
+fn has_effect(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty())
+}
+
+fn change(request: Request) -> Operation<Outcome, Request> {
     Operation {
         request,
         parse: |response| match response {
-            Response::Commit(Outcome::Committed { effects, .. }) => Some(!effects.is_empty()),
+            Response::Commit(outcome @ Outcome::Committed { .. }) => Some(outcome),
             _ => None,
         },
     }

@@ -10,6 +10,7 @@ use headwater_client::{
     Bytes, Client, ClientError, Consistency, Entry, Lsn, Options, PrefixCursor, PrefixEvent,
     PrefixWatchError, Seqno, ShardName,
 };
+use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -89,7 +90,7 @@ impl Replica {
     }
 
     #[inline]
-    fn read<R: reads::Read>(&self, read: R, consistency: Consistency) -> Result<R::Output, ClientError> {
+    fn read<R: reads::Read>(&self, read: R, consistency: Consistency) -> Result<R::Result, ClientError> {
         let inner = self.0.get()?;
         match inner.session.at_once(read, consistency) {
             Route::Served(output) => Ok(output),
@@ -104,8 +105,8 @@ impl Inner {
         &self,
         read: R,
         consistency: Consistency,
-        mut route: Route<R::Output>,
-    ) -> Result<R::Output, ClientError> {
+        mut route: Route<R::Result>,
+    ) -> Result<R::Result, ClientError> {
         let (session, began) = (&self.session, Instant::now());
         if matches!(route, Route::Wait) && consistency == Consistency::Strong {
             // The first poll of an RDMA READ waits for about one round trip.

@@ -30,28 +30,25 @@ pub(crate) enum Route<T> {
 
 impl Session {
     #[inline]
-    pub(crate) fn at_once<R: Read>(&self, read: R, consistency: Consistency) -> Route<R::Output> {
+    pub(crate) fn at_once<R: Read>(&self, read: R, consistency: Consistency) -> Route<R::Result> {
         let (state, query) = (self.shared.state.load(), self.query(read));
         let Some(state) = state.as_deref().filter(|_| read.is_within(query.selection)) else {
             return Route::Node;
         };
-        if state.log.is_busy() && read.scope().shard().is_none_or(|shard| state.log.is_fenced(shard.as_str()))
-        {
-            return Route::Wait;
-        }
+        let Some(view) = state.log.try_view(&query) else { return Route::Wait };
         if consistency != Consistency::Strong {
             let upstream = state.current();
             let Some(upstream) = &*upstream else { return Route::Node };
             let Ok(age) = check_current(state, upstream) else { return Route::Node };
             let is_recent = !matches!(consistency, Consistency::Bounded(bound) if age > bound);
             if is_recent && state.catch_up(upstream, self.floor(consistency)) {
-                return self.finish(state.answer(&query, Served::Local));
+                return self.finish(state.serve_applied(view, Served::Local));
             }
             if !matches!(consistency, Consistency::Bounded(_)) {
                 return Route::Wait;
             }
         }
-        state.strong_at_once(&query, Arrival::Now).map_or(Route::Wait, |found| self.finish(found))
+        state.serve_strong(view, Arrival::Now).map_or(Route::Wait, |found| self.finish(found))
     }
 
     /// Tries a strong read with an RDMA READ of its own. `wait` may block for the given time.
@@ -59,7 +56,7 @@ impl Session {
         &self,
         read: R,
         wait: impl FnOnce(headwater_rdma::Read, Duration) -> Option<u64>,
-    ) -> Route<R::Output> {
+    ) -> Route<R::Result> {
         let Some(state) = &*self.shared.state.load() else { return Route::Node };
         let wait = |fetch, upstream: &Upstream| wait(fetch, self.wait_max(upstream));
         let found = state.strong_by_rdma(&self.query(read), wait);
@@ -72,7 +69,7 @@ impl Session {
         read: R,
         consistency: Consistency,
         began: Instant,
-    ) -> Option<R::Output> {
+    ) -> Option<R::Result> {
         let state = self.shared.state.load_full()?;
         let upstream = state.current().clone().filter(|upstream| check_current(&state, upstream).is_ok())?;
         let (query, deadline) = (self.query(read), began + self.wait_max(&upstream));
@@ -84,8 +81,7 @@ impl Session {
                 Consistency::Strong | Consistency::Bounded(_) => Duration::ZERO,
                 Consistency::AtLeast(_) | Consistency::Eventual => {
                     state.reaches(self.floor(consistency)).await;
-                    state.log.ready_for(read.scope().shard()).await;
-                    return state.answer(&query, Served::Waited);
+                    return state.serve_applied(state.log.view(&query).await, Served::Waited);
                 }
             };
             // Not `began`: a clone may have advanced the session between then and `query`.
@@ -105,7 +101,7 @@ impl Session {
         read: R,
         consistency: Consistency,
         began: Instant,
-    ) -> Result<R::Output, ClientError> {
+    ) -> Result<R::Result, ClientError> {
         self.shared.counts.add(REMOTE_READS, 1);
         // If the process was paused meanwhile, the nodes still get their half.
         let waited = began.elapsed().min(self.shared.deadline / 2);

@@ -4,16 +4,16 @@
 macro_rules! methods {
     ($($async:ident $await:ident)?) => {
         methods! { @reads [$($async $await)?]
-            head(shard: &ShardName) -> Head = reads::HeadRead(shard);
-            scan(shard: &ShardName, from: Seqno, limit: u32) -> Scan = reads::ScanRead { shard, from, limit };
-            tail(shard: &ShardName, limit: u32) -> Scan = reads::TailRead { shard, limit };
-            heads(shards: &[ShardName]) -> Heads = reads::HeadsRead { shards, with_data: true };
-            bounds(shards: &[ShardName]) -> Heads = reads::HeadsRead { shards, with_data: false };
-            shards(prefix: &str, after: &str, limit: u32) -> Shards = reads::NamesRead { prefix, after, limit };
+            head(shard: &ShardName) -> Head = HeadQuery::new(shard, false);
+            scan(shard: &ShardName, from: Seqno, limit: u32) -> Scan = reads::range(shard, Start::From(from), limit);
+            tail(shard: &ShardName, limit: u32) -> Scan = reads::range(shard, Start::Head, limit);
+            heads(shards: &[ShardName]) -> Heads = HeadsQuery::new(shards, true, false);
+            bounds(shards: &[ShardName]) -> Heads = HeadsQuery::new(shards, false, false);
+            shards(prefix: &str, after: &str, limit: u32) -> Shards = NamesQuery::new([prefix], after, limit);
             list(prefix: &str, after: &str, limit: u32) -> List =
-                reads::ListRead { names: reads::NamesRead { prefix, after, limit }, with_deleted: false };
+                ListQuery::new(NamesQuery::new([prefix], after, limit), false);
             list_with_deleted(prefix: &str, after: &str, limit: u32) -> List =
-                reads::ListRead { names: reads::NamesRead { prefix, after, limit }, with_deleted: true };
+                ListQuery::new(NamesQuery::new([prefix], after, limit), true);
         }
 
         methods! { @writes [$($async $await)?]

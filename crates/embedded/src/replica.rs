@@ -3,6 +3,7 @@ use std::time::Instant;
 use headwater_client::{
     Bytes, Client, ClientError, Consistency, Lsn, Options, PrefixCursor, PrefixWatch, Seqno, ShardName, Watch,
 };
+use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Handle;
 
 use crate::executor::Executor;
@@ -78,7 +79,7 @@ impl Replica {
         &self,
         read: R,
         consistency: Consistency,
-    ) -> Result<R::Output, ClientError> {
+    ) -> Result<R::Result, ClientError> {
         let session = self.inner()?;
         // A loop of local reads would otherwise never yield.
         tokio::task::coop::consume_budget().await;

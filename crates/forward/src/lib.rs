@@ -1,15 +1,15 @@
 //! Sends the writes of a node's HTTP and PostgreSQL endpoints to the RW, through a native client.
 //!
-//! - That client has full access, so an endpoint authorizes every name in a write first (P4).
+//! - That client has full access, so it sends only [`Admitted`] writes (P4).
 //! - A write whose outcome is unknown is sent again only with its request id (P3).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_client::{Client, ClientError, Identity};
+use headwater_client::{Client, ClientError, Identity, Outcome};
 use headwater_node::memory::{BufferCharge, Memory};
-use headwater_node::{Current, Host, Stop, WriteTarget};
-use headwater_protocol::{Error, ErrorKind};
+use headwater_node::{Admitted, Current, Host, Operation, Stop, Write, WriteTarget};
+use headwater_protocol::{Epoch, Error, ErrorKind};
 use parking_lot::Mutex;
 
 /// A link is replaced once its abandoned writes may hold this much.
@@ -74,20 +74,37 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Runs `send`, which sends a write of `bytes`, with a client for `target`.
-    pub async fn send<T, F>(
+    /// Sends a write to `target`, or to its successor unless an `epoch` is required. Also returns whether the outcome of a
+    /// write to one shard is that of an earlier request.
+    pub async fn send(
         &self,
+        admitted: &Admitted,
         target: WriteTarget,
-        bytes: usize,
-        send: impl FnOnce(Client) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<T, ClientError>>,
-    {
-        let mut write = InFlight { forwarder: self, link: self.link(target), unanswered_bytes: bytes as u64 };
-        let result = send(write.link.client.session()).await;
+        epoch: Option<Epoch>,
+        deadline: Instant,
+    ) -> Result<(Outcome, bool), ClientError> {
+        let unsupported = || ClientError::InvalidArgument("this request cannot be forwarded".into());
+        let Operation::Write(write, mode) = admitted.operation() else { return Err(unsupported()) };
+        // I4: the gate has bound the id to its user.
+        let id = if let Write::Identified(write) = write { Some(write.attempt.id.clone()) } else { None };
+        let mut sent =
+            InFlight { forwarder: self, link: self.link(target), unanswered_bytes: write.bytes() as u64 };
+        let left = deadline.saturating_duration_since(Instant::now());
+        let mut client = sent.link.client.session().with_id(id).with_commit(*mode).with_deadline(left);
+        if let Some(epoch) = epoch {
+            client = client.in_epoch(epoch);
+        }
+        let first = |outcome| (outcome, false);
+        let result = match write.plain() {
+            Write::Shard(write) => client.write_shard(write).await,
+            Write::Commit(commit) => client.commit(commit).await.map(first),
+            Write::Retention(change) => {
+                client.change_retention(&change.policy, change.is_removal).await.map(first)
+            }
+            _ => Err(unsupported()),
+        };
         if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
-            write.unanswered_bytes = 0;
+            sent.unanswered_bytes = 0;
         }
         result
     }

@@ -34,7 +34,7 @@ async fn lacks(node: &Node) -> Option<String> {
     };
     // A listing covers the whole log, so it needs a link, a valid lease and a small lag.
     let read = Read::Names { prefix: "".into(), after: String::new(), limit: 1 };
-    let read = node.current.call_now(Operation::Read(read, Consistency::Strong), READ_MAX);
+    let read = node.current.call_internal(Operation::Read(read, Consistency::Strong), READ_MAX);
     // On an RO, a session thread fetches the read's timestamp and enforces its deadline.
     match timeout(READ_MAX + SESSIONS_MAX, read).await {
         Ok(Reply::Error(error)) => Some(error.to_string()),

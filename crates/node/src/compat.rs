@@ -1,26 +1,31 @@
 //! Superseded public items. The product does not call them.
 #![allow(deprecated)]
 
+pub(crate) mod calls;
+mod lookups;
 mod messages;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::FutureExt;
 use futures_util::stream::{BoxStream, StreamExt};
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName, v2};
-use headwater_shard_log::{Bounds, Query as _, ShardLog};
+use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName, v2};
+use headwater_security::Principal;
+use headwater_shard_log::{AsyncLog, Bounds, Query as _, ShardLog};
 
-use crate::codec::{self, Message};
 use crate::memory::{Account, BufferCharge, Memory};
-use crate::read::{loading, too_many_heads};
+use crate::native::codec::{self, Message};
+use crate::request::gate::permissions::Permissions;
+use crate::request::read::{loading, too_many_heads};
 use crate::{
-    Current, Handled, Lookup, Operation, Origin, Read, Reply, Service, stream_changes, stream_entries,
+    Admitted, Current, Handled, Lookup, Operation, Origin, Read, Reply, stream_changes, stream_entries,
 };
-use messages::{first_version, reply, request};
+pub use calls::{Answer, AnswerV2, Call, Next, unsupported};
+use messages::{first_version, reply};
 
 impl Memory {
     /// A charge of zero bytes, on an account of its own.
@@ -30,153 +35,49 @@ impl Memory {
     }
 }
 
-/// A request with its arrival time and deadline.
-#[deprecated(note = "the node uses `Operation` and `Origin`")]
-#[derive(Debug)]
-pub struct Call {
-    /// The request.
-    pub request: Request,
-    /// Read from the clock after the request's last byte had arrived (R1).
-    pub arrival: Instant,
-    /// When the client stops waiting.
-    pub deadline: Instant,
-}
-
-/// When and how a request of protocol version 1 gets its response.
-#[deprecated(note = "the node uses `Handled`")]
-pub enum Answer {
-    /// An immediate response.
-    Now(Response),
-    /// Continues after the other ready tasks have run, so that requests that arrive meanwhile can share work.
-    AfterTurn(Next),
-    /// A response that arrives by the request's deadline.
-    Later(BoxFuture<'static, Response>),
-    /// A stream of responses, for a watch.
-    Many(BoxStream<'static, Response>),
-}
-
-/// The continuation of an [`Answer::AfterTurn`].
-#[deprecated(note = "the node uses `Handled`")]
-pub type Next = Box<dyn FnOnce() -> Answer + Send>;
-
-impl Answer {
-    /// Waits for the response; for a stream, the first one.
-    pub async fn response(self) -> Response {
-        first_version(self.handled(true).reply().await)
-    }
-
-    /// Only [`Handled::Preparing`] can resolve to a stream, but it delays the connection's later requests. It is
-    /// therefore used only if the request `may_stream`.
-    fn handled(self, may_stream: bool) -> Handled {
-        match self {
-            Answer::Now(response) => Handled::Now(reply(response)),
-            Answer::Later(response) => Handled::Later(response.map(reply).boxed()),
-            Answer::Many(responses) => Handled::Stream(responses.map(reply).boxed()),
-            Answer::AfterTurn(next) => {
-                let turn = tokio::task::yield_now().map(|()| next().handled(true));
-                if may_stream {
-                    Handled::Preparing(turn.boxed())
-                } else {
-                    Handled::Later(turn.then(Handled::reply).boxed())
-                }
-            }
-        }
-    }
-}
-
-/// When and how a request that is new in protocol version 2 gets its response.
-#[deprecated(note = "the node uses `Handled`")]
-#[non_exhaustive]
-pub enum AnswerV2 {
-    /// An immediate response.
-    Now(v2::Response),
-    /// A response that arrives by the request's deadline.
-    Later(BoxFuture<'static, v2::Response>),
-    /// A stream of responses, for a watch.
-    Many(BoxStream<'static, v2::Response>),
-}
-
-impl AnswerV2 {
-    /// Continues with `next` once `first` has succeeded. An error of `first` becomes the response.
-    pub fn after(first: Answer, next: impl FnOnce(Response) -> v2::Response + Send + 'static) -> AnswerV2 {
-        let next = |response| match response {
-            Response::Error(error) => error.into(),
-            response => next(response),
-        };
-        match first {
-            Answer::Now(response) => AnswerV2::Now(next(response)),
-            later => AnswerV2::Later(later.response().map(next).boxed()),
-        }
-    }
-
-    /// Waits for the response; for a stream, the first one.
-    pub async fn response(self) -> v2::Response {
-        codec::response(self.handled().reply().await)
-    }
-
-    fn handled(self) -> Handled {
-        match self {
-            AnswerV2::Now(response) => Handled::Now(reply(response)),
-            AnswerV2::Later(response) => Handled::Later(response.map(reply).boxed()),
-            AnswerV2::Many(responses) => Handled::Stream(responses.map(reply).boxed()),
-        }
-    }
-
-    fn of(handled: Handled) -> AnswerV2 {
-        match handled {
-            Handled::Now(reply) => AnswerV2::Now(codec::response(reply)),
-            later => AnswerV2::Later(later.reply().map(codec::response).boxed()),
-        }
-    }
-}
-
-/// The answer to a request that a [`Service`] does not implement.
-#[deprecated(note = "the node uses `Handled::unsupported`")]
-pub fn unsupported() -> AnswerV2 {
-    AnswerV2::of(Handled::unsupported())
-}
-
-pub(crate) fn unsupported_call() -> Answer {
-    Answer::Now(Response::Error(crate::service::unsupported()))
-}
-
-/// [`Service::handle`] for a service that implements only the deprecated methods.
-pub(crate) fn handle_with_calls<S: Service + ?Sized>(
-    service: &Arc<S>,
-    operation: Operation,
-    origin: Origin<'_>,
-) -> Handled {
-    let Origin { arrival, deadline, .. } = origin;
-    let handled = match request(operation) {
-        Ok(v2::Request::V1(request)) => {
-            let may_stream = matches!(request, Request::Watch { .. });
-            service.call(Call { request, arrival, deadline }).handled(may_stream)
-        }
-        Ok(request) => service.call_v2(request, arrival, deadline).handled(),
-        Err(error) => error.into(),
-    };
-    match (handled, service.clone()) {
-        // Such a service may complete reads in `settle`, which `Current` calls only after writes.
-        (Handled::Later(reply), service) => Handled::Later(
-            async move {
-                service.settle(false);
-                reply.await
-            }
-            .boxed(),
-        ),
-        (handled, _) => handled,
+impl Operation {
+    /// Narrows a listing, prefix watch or feed to the user's prefixes, then checks that the user's role suffices and
+    /// that every name and prefix is accessible.
+    #[deprecated(note = "the node uses `Gate::admit`")]
+    pub fn authorize(&mut self, user: &Principal) -> Result<(), Error> {
+        Permissions { user, is_sql: false }.authorize(self)
     }
 }
 
 impl Current {
+    /// Like [`Current::serve`], for a request that the caller has authorized.
+    #[deprecated(note = "the node uses `Current::serve`")]
+    pub async fn call(&self, operation: Operation, origin: Origin<'_>) -> Reply {
+        self.serve(Admitted::unchecked(operation), origin).await
+    }
+
+    /// Like [`Current::call`], for the node's own request that arrives now.
+    #[deprecated(note = "the node uses `Current::call_internal`")]
+    pub async fn call_now(&self, operation: Operation, timeout: Duration) -> Reply {
+        let now = Instant::now();
+        self.call(operation, Origin::new(now, now + timeout, &Account::unbounded())).await
+    }
+
+    /// Like [`Current::open`], for a request that the caller has authorized.
+    #[deprecated(note = "the node uses `Current::open`")]
+    pub fn stream(&self, operation: Operation, origin: Origin<'_>) -> BoxStream<'static, Reply> {
+        self.open(Admitted::unchecked(operation), origin)
+    }
+
+    /// Like [`Current::log`].
+    #[deprecated(note = "the node uses `Current::log`")]
+    pub fn shard_log(&self) -> Option<Arc<ShardLog>> {
+        self.with_log(Arc::clone)
+    }
+
     /// Executes and counts a request of protocol version 1.
-    #[deprecated(note = "the node uses `Current::call`")]
+    #[deprecated(note = "the node uses `Current::serve`")]
     pub async fn ask(&self, Call { request, arrival, deadline }: Call) -> Response {
         first_version(reply(self.ask_v2(request.into(), arrival, deadline).await))
     }
 
     /// Like [`Current::ask`], for a request of any protocol version.
-    #[deprecated(note = "the node uses `Current::call`")]
+    #[deprecated(note = "the node uses `Current::serve`")]
     pub async fn ask_v2(&self, request: v2::Request, arrival: Instant, deadline: Instant) -> v2::Response {
         codec::response(match codec::message(request) {
             Message::Operation(operation) => {
@@ -187,7 +88,7 @@ impl Current {
     }
 
     /// Like [`Current::ask`], for a request that arrives now and times out after `timeout`.
-    #[deprecated(note = "the node uses `Current::call_now`")]
+    #[deprecated(note = "the node uses `Current::call_internal`")]
     pub async fn ask_now(&self, request: Request, timeout: Duration) -> Response {
         let arrival = Instant::now();
         self.ask(Call { request, arrival, deadline: arrival + timeout }).await
@@ -277,11 +178,11 @@ impl SnapshotQuery {
         if matches!(&self.0, Read::Heads { shards, .. } if shards.len() > HEADS_MAX) {
             return AnswerV2::Now(too_many_heads().into());
         }
-        let (log, loads) = (log.clone(), log.loads());
+        let (log, loads) = (AsyncLog::from(log.clone()), log.loads());
         // Callers rely on an immediate answer after an immediate barrier, so this neither yields nor offloads.
         let read = move |listing: Reply| {
             let Some(barrier) = listing.reflects() else { return listing };
-            let reply = self.0.read_at_once(&log, barrier);
+            let reply = self.0.read_at_once(log.blocking_view(), barrier);
             if log.loads() == loads { reply } else { loading(barrier.lsn).into() }
         };
         AnswerV2::of(match serve(Query::barrier()).handled(true) {

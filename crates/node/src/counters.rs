@@ -8,7 +8,7 @@ use headwater_stats::Counts;
 use parking_lot::Mutex;
 
 use crate::Histogram;
-use crate::operation::Kind;
+use crate::request::operation::Kind;
 
 /// Errors that the status reports even at zero, so that monitoring can see their first increase.
 const ALWAYS_REPORTED: [&str; 7] = [

@@ -2,39 +2,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, UNIX_EPOCH};
 
 use headwater_protocol::status::{ElectionStatus, HealthStatus};
-use headwater_security::{CertificateExpiry, Guard, Identity, SecurityError};
+use headwater_security::{Guard, Identity, SecurityError};
 use parking_lot::RwLock;
 
 use crate::counters::TOO_MANY_CONNECTIONS;
-use crate::current::EtcdProbe;
+use crate::host::certificates::Certificates;
 use crate::logging::stderr::last_drop;
 use crate::memory::Resident;
+use crate::request::current::EtcdProbe;
 use crate::{Counters, Host};
-
-/// The certificate files whose expiry a node reports.
-#[derive(Clone, Default)]
-pub(crate) struct Certificates(Vec<Arc<CertificateExpiry>>);
-
-impl Certificates {
-    fn add(&mut self, chain: Option<&Path>, authorities: Option<&Path>) {
-        self.0.extend(chain.map(CertificateExpiry::of_chain).map(Arc::new));
-        self.0.extend(authorities.map(CertificateExpiry::of_authorities).map(Arc::new));
-    }
-
-    fn warnings(&self) -> Vec<SecurityError> {
-        self.0.iter().filter_map(|file| file.warning(SystemTime::now())).collect()
-    }
-}
-
-impl Host {
-    /// Makes the roles that start later report the expiry of these PEM files, beside `tls_cert` and `tls_ca`.
-    pub fn watch_certificates(&mut self, chain: Option<&Path>, authorities: Option<&Path>) {
-        self.certificates.add(chain, authorities);
-    }
-}
 
 /// Observes the process on demand; it runs no background task.
 pub struct HealthProbe {

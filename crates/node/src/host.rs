@@ -1,12 +1,14 @@
 //! The process state that outlives a role: the runtimes, the listeners and the shutdown signal.
 
 pub(crate) mod address;
+pub(crate) mod certificates;
 pub(crate) mod security;
 mod service_manager;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZero;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,32 +20,14 @@ use tracing::{info, warn};
 
 use crate::config::Common;
 use crate::memory::Memory;
-use crate::server::held_port::HeldPort;
+use crate::native::held_port::HeldPort;
+use crate::native::session::Limits;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
-use crate::session::Limits;
+use crate::threads::{SMALL_STACK_BYTES, STACK_BYTES, session_threads, start_runtime};
 use crate::{ConnectionPermits, Current, Endpoints, Service, Stop, Timer, terminated};
 
-/// The stack of a session thread. Recursion over an SQL statement's syntax tree needs up to 3 MiB in a debug build.
-/// Unused stack is not resident.
-pub(crate) const STACK_BYTES: usize = 8 << 20;
-/// The stack of the control and listener threads, and of the threads for their blocking calls.
-const SMALL_STACK_BYTES: usize = 2 << 20;
 /// How long all runtimes together may take to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The default number of session threads.
-///
-/// One core is left to the threads that flush, ship and apply the log, because every session waits for them.
-/// The price is that a two-core node that only serves reads uses one core.
-/// The threads share one runtime: a runtime per thread makes the slowest reads much slower.
-pub(crate) fn session_threads() -> usize {
-    (std::thread::available_parallelism().map_or(1, NonZero::get) - 1).max(1)
-}
-
-fn start_runtime(name: &str, threads: usize, stack_bytes: usize) -> io::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(threads).enable_all().thread_name(name).thread_stack_size(stack_bytes).build()
-}
 
 /// A node's process. Its roles serve one after another at the same address.
 pub struct Host {
@@ -67,7 +51,7 @@ pub struct Host {
     pub stop: Stop,
     /// The uptime.
     pub timer: Timer,
-    pub(crate) certificates: crate::health::Certificates,
+    pub(crate) certificates: certificates::Certificates,
     control: Runtime,
     listener: Runtime,
     memory: Memory,
@@ -237,6 +221,16 @@ impl Host {
             ip => ip,
         };
         SocketAddr::new(ip, self.listen.port())
+    }
+
+    /// Makes the roles that start later report the expiry of these PEM files, beside `tls_cert` and `tls_ca`.
+    pub fn watch_certificates(&mut self, chain: Option<&Path>, authorities: Option<&Path>) {
+        self.certificates.add(chain, authorities);
+    }
+
+    /// Whether `address` leads to this node and to no other. May resolve a host name.
+    pub async fn is_at(&self, address: &str) -> bool {
+        address::is_own(address, [&self.address, &self.common.listen], self.listen).await
     }
 
     /// Binds the address again, for the next role.

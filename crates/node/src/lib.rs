@@ -2,7 +2,7 @@
 //! counters and graceful shutdown.
 //!
 //! Each role implements [`Service`], which handles the [`Operation`]s of all endpoints. This crate has everything
-//! between the socket and that trait.
+//! between the socket and that trait. An endpoint can execute only what its client's [`Gate`] has [`Admitted`].
 //!
 //! - A session is a task, not a thread. Its memory is charged to an [`Account`](memory::Account), and its long work
 //!   runs in [slices](pace()).
@@ -25,19 +25,12 @@
 
 mod host;
 mod endpoint;
-mod current;
-mod operation;
-mod codec;
-mod service;
+mod request;
+mod native;
 pub mod config;
 mod logging;
 mod server;
-mod session;
-mod read;
-mod watch;
-mod prefix;
-mod prefix_watch;
-mod feed;
+mod threads;
 mod counters;
 mod health;
 mod histogram;
@@ -51,10 +44,9 @@ mod pace;
 mod compat;
 
 pub use counters::{Counters, Timer};
-pub use current::Current;
 pub use endpoint::{Admission, Endpoint, Endpoints, Refusal, accept, accept_or_refuse};
 pub use fault::{EXIT_DISK_FAILED, EXIT_FAULT, exit_on_panic};
-pub use feed::{FeedSource, stream_feed};
+pub use headwater_shard_log::query::PlannedScan;
 pub use health::HealthProbe;
 pub use histogram::Histogram;
 pub use host::Host;
@@ -62,17 +54,23 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{ConnectionPermit, ConnectionPermits, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
-pub use operation::{Identified, Operation, Read, Reply, Write};
 pub use pace::{Sliced, next_slice, offload, pace, slice_is_over};
-pub use prefix::Prefix;
-pub use prefix_watch::stream_changes;
-pub use read::{Lookup, PlannedScan};
+pub use request::current::Current;
+pub use request::feed::{FeedSource, stream_feed};
+pub use request::gate::{Admitted, Gate};
+pub use request::handled::{Handled, Origin};
+pub use request::head_run::HeadRun;
+pub use request::lookup::{Found, Lookup, LookupQuery};
+pub use request::operation::{Identified, Operation, Read, Write};
+pub use request::prefix::Prefix;
+pub use request::prefix_watch::stream_changes;
+pub use request::read::{ReadSource, barrier};
+pub use request::reply::Reply;
+pub use request::service::{Service, WriteTarget};
+pub use request::watch::stream_entries;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
-pub use service::{Handled, Origin, Service, WriteTarget};
-pub use session::HeadRun;
 pub use stop::Stop;
 pub use stop::terminated;
-pub use watch::stream_entries;
 
 #[allow(deprecated)]
 pub use compat::{

@@ -46,6 +46,7 @@ mod admission;
 mod allocator;
 mod cgroup;
 mod clients;
+pub(crate) mod feed_pool;
 mod growth;
 mod limits;
 mod loading;
@@ -88,7 +89,7 @@ struct Shared {
     open: clients::Open,
     waiting: clients::Waiting,
     evictable: clients::Evictable,
-    feeds: Arc<crate::feed::Pool>,
+    feeds: Arc<feed_pool::Pool>,
     reclaimer: Reclaimer,
     /// When a write was last rejected, and the stored bytes at that time.
     rejected: Mutex<Option<(Instant, u64)>>,

@@ -14,7 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::host::session_threads;
+use crate::threads::session_threads;
 
 /// How long a task may run before [`pace`] suspends it.
 const SLICE: Duration = Duration::from_micros(250);

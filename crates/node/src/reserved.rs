@@ -1,4 +1,4 @@
-//! Keeps native writes from corrupting the shards that hold the SQL endpoint's own state, the retention policies, and
+//! Keeps writes from corrupting the shards that hold the SQL endpoint's own state, the retention policies, and
 //! receipts.
 //!
 //! The names are not forbidden, because `headwater import` writes them like any other, and an operator repairs
@@ -31,7 +31,7 @@ const FIRST_SEQNO_MAX: u64 = 1 << 62;
 /// A larger catalog is validated in [`offload`], so that it does not delay other sessions.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 
-/// Whether a native write needs a [`check`].
+/// Whether a write changes a reserved shard.
 #[inline]
 pub fn is_affected(write: &Write) -> bool {
     match write {
@@ -56,17 +56,23 @@ fn is_protected(shard: &ShardName) -> bool {
         && (matches!(name, CATALOG | retention::SHARD | receipt::SHARD) || name.starts_with(MARKERS))
 }
 
-/// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan
-/// can use.
-pub async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
-    let Some(json) = new_catalog(write)? else { return Ok(()) };
+/// Checks that a node with this memory plan can use the catalog.
+pub(crate) async fn check_catalog(json: &[u8], plan: &Plan) -> Result<(), Error> {
     let validate = || catalog::validate(json, catalog::objects_max(plan));
     let result = if json.len() > INLINE_BYTES_MAX { offload(validate).await } else { validate() };
     result.map_err(|why| rejected(format_args!("the head of {CATALOG} must be a valid catalog ({why})")))
 }
 
+/// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan
+/// can use.
+#[deprecated(note = "the node uses `Gate::admit`")]
+pub async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
+    let Some(json) = new_catalog(write)? else { return Ok(()) };
+    check_catalog(json, plan).await
+}
+
 /// Checks everything but the catalog's contents. Returns the catalog's head after the write, if that changes.
-fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
+pub(crate) fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
     let operations = match write {
         Write::CompareAndSet { shard, data, .. } => return new_entry(shard, Seqno::ZERO, data),
         Write::Begin { shard, seqno, data } => return new_entry(shard, *seqno, data),

@@ -1,28 +1,15 @@
-//! The native listener: binds the address, accepts connections and writes the ready file.
-
-pub(crate) mod held_port;
-mod acceptor;
+//! Binds a listener's address, and writes the ready file.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_security::Guard;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::runtime::Handle;
-use tracing::{debug, warn};
 
-use crate::config::{Common, ConfigError};
-use crate::session::Limits;
-use crate::{ConnectionPermits, Service, Stop, accept};
-use acceptor::Acceptor;
+use crate::config::ConfigError;
 
-/// Reserved permits, for ROs that attach and for connections in their handshake.
-const RESERVED_PERMITS: usize = 64;
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: u32 = 4096;
 /// The pause after `accept` fails, for example because the process is out of file descriptors.
@@ -107,50 +94,6 @@ fn bind_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-impl Listener {
-    /// Accepts connections until `stop`, then waits for every session to complete its requests in flight.
-    pub async fn run<S: Service>(
-        self,
-        service: Arc<S>,
-        common: &Common,
-        permits: ConnectionPermits,
-        guard: Guard,
-        entry_bytes_max: usize,
-        stop: Stop,
-    ) {
-        let limits = Limits::new(entry_bytes_max, common.deadline);
-        self.run_within(service, limits, permits, guard, Handle::current(), stop).await;
-    }
-
-    /// Connections start on the current runtime, and move to `sessions` for reads, writes and watches.
-    pub(crate) async fn run_within<S: Service>(
-        self,
-        service: Arc<S>,
-        limits: Limits,
-        permits: ConnectionPermits,
-        guard: Guard,
-        sessions: Handle,
-        stop: Stop,
-    ) {
-        let acceptor =
-            Arc::new(Acceptor::new(service.clone(), limits, permits.clone(), guard, sessions, stop.clone()));
-        let on_count = |open| service.counters().connections.store(open as u64, Ordering::Relaxed);
-        let serve = |stream, peer, permit| {
-            let acceptor = acceptor.clone();
-            async move {
-                match acceptor.receive(stream, peer, permit).await {
-                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                        warn!(%peer, %error, "connection rejected");
-                    }
-                    Err(error) => debug!(%peer, %error, "connection failed"),
-                    Ok(()) => {}
-                }
-            }
-        };
-        accept(self.0, &permits, None, RESERVED_PERMITS, &stop, on_count, serve).await;
-    }
-}
-
 /// Removes an earlier process's ready file, which would make this process appear ready.
 pub(crate) fn remove_ready_file(path: &Path) -> Result<(), ServerError> {
     match std::fs::remove_file(path) {
@@ -169,6 +112,3 @@ pub(crate) fn write_ready_file(path: &Path, address: &str) -> Result<(), ServerE
     std::fs::write(&temporary, format!("{address}\n")).map_err(failed)?;
     std::fs::rename(&temporary, path).map_err(failed)
 }
-
-#[cfg(test)]
-mod tests;

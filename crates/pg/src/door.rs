@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use headwater_forward::Forwarder;
-use headwater_node::{Admission, Host, accept_or_refuse};
+use headwater_node::{Admission, Gate, Host, accept_or_refuse};
 use headwater_security::is_of_this_host;
 use parking_lot::Mutex;
 use pgwire::tokio::TlsAcceptor;
@@ -60,6 +60,7 @@ pub fn listen(
     let (stop, places, memory) = (host.stop.clone(), host.places.clone(), host.memory().clone());
     let shared = Arc::new(Shared {
         current: host.current.clone(),
+        internal: Gate::internal(),
         stop: stop.clone(),
         identity: host.identity.clone(),
         deadline: host.common.deadline,

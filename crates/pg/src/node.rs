@@ -1,4 +1,4 @@
-//! A session's access to the node: authorization, timeouts and cancellation.
+//! A session's access to the node: its gate, timeouts and cancellation.
 
 mod catalog;
 mod forward;
@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 use headwater_client::Connection;
 use headwater_forward::Forwarder;
 use headwater_node::memory::Account;
-use headwater_node::{Current, Operation, Origin, Read, Reply, Stop, Write};
+use headwater_node::{Admitted, Current, Gate, Operation, Origin, Read, Reply, Stop, Write};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::status::{NodeReport, NodeStatus, Role as NodeRole};
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
-use headwater_security::{Identity, Principal, Role};
+use headwater_security::{Identity, Role};
 use parking_lot::Mutex;
 
 use crate::cancel::{Cancel, cancelled};
@@ -37,6 +37,8 @@ const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 /// What all sessions of a listener share.
 pub(crate) struct Shared {
     pub(crate) current: Current,
+    /// For the requests that the endpoint makes for itself.
+    pub(crate) internal: Gate,
     pub(crate) stop: Stop,
     /// The node's credentials for other nodes.
     pub(crate) identity: Identity,
@@ -65,12 +67,20 @@ impl UpdateQueues {
     }
 }
 
+/// Whose permissions a request has.
+#[derive(Clone, Copy)]
+enum Sender {
+    User,
+    /// Full access. The client must not see any shard in the reply.
+    Endpoint,
+}
+
 /// The node, as one session uses it.
 pub(crate) struct Node {
     pub(crate) shared: Arc<Shared>,
     /// The connection's memory.
     pub(crate) account: Account,
-    pub(crate) principal: Principal,
+    pub(crate) gate: Gate,
     pub(crate) cancel: Cancel,
     pub(crate) catalog: CatalogCache,
     /// The newest LSN that any response reflected.
@@ -87,17 +97,11 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(
-        shared: Arc<Shared>,
-        account: Account,
-        principal: Principal,
-        cancel: Cancel,
-        database: String,
-    ) -> Node {
+    pub(crate) fn new(shared: Arc<Shared>, gate: Gate, cancel: Cancel, database: String) -> Node {
         Node {
             shared,
-            account,
-            principal,
+            account: gate.account().clone(),
+            gate: gate.for_sql(),
             cancel,
             catalog: CatalogCache::new(database),
             lsn: Lsn::ZERO,
@@ -176,20 +180,21 @@ impl Node {
 
     /// Checks that the user has `role` for the shard, or for all shards with the prefix.
     ///
-    /// Requests are not authorized one by one, since they also name the catalog and markers. Every path from a
-    /// statement to a table's shards must call this, or [`Node::permit_role`] and [`Principal::narrow`].
+    /// This only makes a statement fail early: the gate checks every request, but a transaction's writes reach it at
+    /// `COMMIT`.
     pub(crate) fn permit(&self, role: Role, name: &str) -> Result<(), SqlError> {
         self.permit_role(role)?;
-        Ok(self.principal.require(role, name)?)
+        Ok(self.gate.user().require(role, name)?)
     }
 
     /// Checks only the role, for a statement whose shards are not known yet.
     pub(crate) fn permit_role(&self, role: Role) -> Result<(), SqlError> {
         self.check_open()?;
-        if self.principal.role >= role {
+        if self.gate.user().role >= role {
             return Ok(());
         }
-        let (user, granted, needed) = (Name(&self.principal.name), self.principal.role.name(), role.name());
+        let (user, granted, needed) =
+            (Name(&self.gate.user().name), self.gate.user().role.name(), role.name());
         Err(Error::Denied(format!(
             "user {user} has the role {granted}, but this statement requires {needed}"
         ))
@@ -202,9 +207,14 @@ impl Node {
     }
 
     /// Executes a read. The reply is never an error.
-    async fn read(&mut self, read: impl Fn() -> Read, mut level: Consistency) -> Result<Reply, SqlError> {
+    async fn read(
+        &mut self,
+        sender: Sender,
+        read: impl Fn() -> Read,
+        mut level: Consistency,
+    ) -> Result<Reply, SqlError> {
         loop {
-            let reply = self.ask(|| Operation::Read(read(), level)).await?;
+            let reply = self.ask(sender, || Operation::Read(read(), level)).await?;
             let has_own_writes = reply.lsn().is_none_or(|lsn| lsn >= self.forwarding.written);
             if has_own_writes || level == Consistency::Strong {
                 return Ok(reply);
@@ -215,10 +225,14 @@ impl Node {
     }
 
     /// Executes a request that writes nothing, if necessary in the node's next role.
-    async fn ask(&mut self, operation: impl Fn() -> Operation) -> Result<Reply, SqlError> {
+    async fn ask(&mut self, sender: Sender, operation: impl Fn() -> Operation) -> Result<Reply, SqlError> {
         let origin = self.origin();
+        let gate = match sender {
+            Sender::User => &self.gate,
+            Sender::Endpoint => &self.shared.internal,
+        };
         let reply = loop {
-            let reply = self.shared.current.call_across_roles(&operation, origin, self.stop());
+            let reply = self.shared.current.call_across_roles(gate, &operation, origin, self.stop());
             let reply = self.wait(reply, false).await?;
             // An RW rejects strong reads at once while it lacks a lease. With forwarding, the client has no better node.
             let is_behind = |error: &Error| {
@@ -230,24 +244,29 @@ impl Node {
             }
         };
         match reply {
-            Reply::Error(Error::Stopping) if self.stop().is_stopped() => Err(self.stopping()),
+            Reply::Error(Error::Stopping) if self.is_stopping() => Err(self.stopping()),
             reply => self.accept(reply).await,
         }
     }
 
     /// Executes a commit. The reply is never an error.
     async fn write(&mut self, commit: Commit, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
-        self.check_open()?;
         let reply = match self.shared.forwarder.clone() {
             Some(forwarder) => Box::pin(self.forward(&forwarder, commit, mode)).await?,
-            None => self.write_here(commit, mode).await?,
+            None => self.write_here(self.admit(commit, mode).await?).await?,
         };
         self.accept(reply).await
     }
 
-    async fn write_here(&self, commit: Commit, mode: Option<CommitMode>) -> Result<Reply, SqlError> {
-        let write = Operation::Write(Write::Commit(commit), mode);
-        self.wait(self.shared.current.call(write, self.origin()), true).await
+    async fn admit(&self, commit: Commit, mode: Option<CommitMode>) -> Result<Admitted, SqlError> {
+        match self.shared.current.admit(&self.gate, Operation::Write(Write::Commit(commit), mode)).await {
+            Err(Error::Stopping) => Err(self.stopping()),
+            admitted => Ok(admitted?),
+        }
+    }
+
+    async fn write_here(&self, write: Admitted) -> Result<Reply, SqlError> {
+        self.wait(self.shared.current.serve(write, self.origin()), true).await
     }
 
     async fn accept(&mut self, reply: Reply) -> Result<Reply, SqlError> {
@@ -284,7 +303,7 @@ impl Node {
     }
 
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
-        match self.ask(|| Operation::Status).await? {
+        match self.ask(Sender::Endpoint, || Operation::Status).await? {
             Reply::Status(json) => {
                 NodeReport::from_json(&json).map(|report| report.status).map_err(|error| {
                     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
@@ -330,14 +349,13 @@ pub(crate) fn timed_out() -> SqlError {
 
 #[cfg(test)]
 mod tests {
-    use headwater_node::memory::Memory;
-
     use super::*;
 
     #[tokio::test]
     async fn a_cancel_during_a_write_does_not_affect_later_reads() {
         let shared = Shared {
             current: Current::default(),
+            internal: Gate::internal(),
             stop: Stop::default(),
             identity: Identity::default(),
             deadline: Duration::from_secs(10),
@@ -347,13 +365,7 @@ mod tests {
             updates: UpdateQueues::default(),
             catalog: SharedCatalog::default(),
         };
-        let mut node = Node::new(
-            Arc::new(shared),
-            Memory::default().reserved_account(),
-            Principal::unrestricted(),
-            Cancel::default(),
-            String::new(),
-        );
+        let mut node = Node::new(Arc::new(shared), Gate::internal(), Cancel::default(), String::new());
         node.cancel.request();
         // The node has no role.
         node.write(Commit::new(), None).await.unwrap_err();

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use headwater_node::Gate;
 use headwater_node::Refusal;
 use headwater_protocol::{Consistency, Error};
 use headwater_security::{Guard, Principal};
@@ -88,17 +89,11 @@ pub(crate) async fn welcome(
         Err(error) => return Ok(Err(error)),
     };
 
-    wire.account.close_if_revoked(&context.guard, &principal);
+    let gate = Gate::new(Some(principal.into()), wire.account.clone()).until_revoked(&context.guard);
     let (id, secret, cancellable) = context.sessions.cancellable();
     let database =
         startup.parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&user).clone();
-    let node = Node::new(
-        context.shared.clone(),
-        wire.account.clone(),
-        principal,
-        cancellable.cancel.clone(),
-        database,
-    );
+    let node = Node::new(context.shared.clone(), gate, cancellable.cancel.clone(), database);
     let mut session = Session::new(node, settings, user, Store::new(context.message_bytes_max));
     // The role may have ended during authentication. libpq tries its next host only after an error before `Ok`.
     if !has_role(context) {

@@ -57,6 +57,7 @@ impl Node {
 }
 
 impl Service for Node {
+    #[allow(deprecated)]
     fn handle(self: &Arc<Self>, request: Request, origin: Origin<'_>) -> Handled {
         Handled::Now(match request {
             Request::Read(read, consistency) => {

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_shard_log::{Query, Scope, ShardLog};
+use headwater_shard_log::{Query, Scope, View};
 use tokio::time::timeout_at;
 
 use crate::read::levels::{Blocked, Levels};
@@ -42,9 +42,9 @@ pub(crate) fn tracks() -> bool {
 }
 
 /// Counts a wait as unnecessary if the shard has not changed since `found`, the applied LSN at the read's arrival.
-pub(crate) fn count_false_wait(log: &ShardLog, scope: Scope<'_>, found: Lsn, levels: &Levels<'_>) {
-    let (Scope::Head(shard) | Scope::Scan(shard, ..)) = scope else { return };
-    if BUILT && levels.has_waited && log.bounds(shard.as_str()).is_none_or(|bounds| bounds.lsn <= found) {
+pub(crate) fn count_false_wait(view: View<'_, &impl Query>, found: Lsn, levels: &Levels<'_>) {
+    let (Scope::Head(_) | Scope::Scan(..)) = view.query().scope() else { return };
+    if BUILT && levels.has_waited && view.shard_bounds().is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -57,10 +57,12 @@ pub(crate) async fn read_alone<Q: Query>(
     deadline: Instant,
 ) -> Result<Q::Output, Interrupted> {
     let found = state.positions.applied.get();
-    let mut levels = Levels::new(query.scope(), &upstream.layout, &state.log);
+    let mut levels = Levels::new(query.scope(), &upstream.layout);
     let read = async {
         loop {
-            let words: Vec<usize> = [upstream.layout.global()].into_iter().chain(levels.words()).collect();
+            let bounds = state.log.view(query).await.shard_bounds();
+            let words: Vec<usize> =
+                [upstream.layout.global()].into_iter().chain(levels.words(bounds)).collect();
             state.stats.counts.add(FETCHES, 1);
             let values = upstream.link.read_many(region::TIMESTAMPS, &words).await;
             let values = values.map_err(|_| Interrupted::LinkClosed)?;
@@ -70,9 +72,10 @@ pub(crate) async fn read_alone<Q: Query>(
             state.catch_up(upstream, Lsn::new(values[0]));
             let timestamp = |word: usize| Some(Lsn::new(values[words.iter().position(|at| *at == word)?]));
             loop {
-                match state.serve(query, &mut levels, Source::OwnFetch, timestamp) {
+                let view = state.log.view(query).await;
+                match state.serve(view, &mut levels, Source::OwnFetch, timestamp) {
                     Ok(response) => {
-                        count_false_wait(&state.log, query.scope(), found, &levels);
+                        count_false_wait(view, found, &levels);
                         return Ok(response);
                     }
                     Err(Blocked::OnApply) => state.reaches(levels.awaited().unwrap_or_default()).await,

@@ -30,6 +30,7 @@ mod ablations;
 mod stream;
 mod seeds;
 mod backoff;
+mod compat;
 
 pub use apply::{Applier, ApplyError, Held};
 pub use backoff::Backoff;

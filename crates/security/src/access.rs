@@ -102,3 +102,30 @@ impl Users {
         self.tracked.lock().outdated = open;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, thread};
+
+    use super::*;
+    use crate::watched::POLL_INTERVAL;
+    use crate::{Role, User};
+
+    #[test]
+    fn a_users_file_that_is_empty_at_one_check_revokes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (list, secret) = (dir.path().join("users"), dir.path().join("secret"));
+        let user = User::new(Role::Reader, "", "s");
+        let listed = user.entry("ann");
+        fs::write(&secret, "a cluster secret that is long enough").unwrap();
+        fs::write(&list, &listed).unwrap();
+        let users = Users::open(Some(&list), &secret).unwrap();
+        let access = users.track(&user.principal("ann"), false);
+        for (contents, is_revoked) in [("", false), (&listed, false), ("", false), ("", true)] {
+            fs::write(&list, contents).unwrap();
+            thread::sleep(POLL_INTERVAL);
+            users.revoke_outdated();
+            assert_eq!(access.on_revoke.lock().is_none(), is_revoked);
+        }
+    }
+}

@@ -10,7 +10,7 @@ use tracing::{error, info};
 use crate::SecurityError;
 
 /// The minimum time between checks for changed files. A check happens only on access.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 type Read<T> = dyn Fn() -> Result<T, SecurityError> + Send + Sync;
 

@@ -9,6 +9,7 @@
 //! - From log format 3 on, each new entry keeps the LSN and time of its record, and each shard its latest [`Removal`].
 //! - A log with a [`ColdStore`] can evict a shard's oldest entries. Heads and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
+//! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a [`View`].
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
 //! # Memory
@@ -31,11 +32,15 @@ mod memory;
 mod watch;
 mod prefix_watch;
 mod log;
-mod query;
+mod view;
+mod async_log;
+mod compat;
+pub mod query;
 pub mod copy;
 pub mod feed;
 pub mod retention;
 
+pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;
 pub use cold::Cold;
 pub use format::LogFormat;
@@ -49,4 +54,5 @@ pub use removal::Removal;
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
 pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief, not_loaded};
+pub use view::{View, ViewScope, Whole};
 pub use watch::Watch;

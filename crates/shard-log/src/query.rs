@@ -1,9 +1,16 @@
-//! Reads as a replica sees them: what each depends on, and how it is executed.
+//! The reads of nodes and embedded replicas: what each depends on, and how it is executed.
+
+mod entries;
+mod range;
+mod shards;
 
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Lsn, Seqno, Served, ShardName};
 
 use crate::{Bounds, ShardLog};
+pub use entries::{HeadQuery, PlannedScan, RangeQuery};
+pub use range::{Progress, Range, Scanned, Start};
+pub use shards::{HeadsQuery, ListQuery, NamesQuery, page};
 
 /// The part of the state on which a read's result depends.
 #[derive(Clone, Copy, Debug)]

@@ -256,7 +256,8 @@ impl Shard {
         self.head
     }
 
-    pub(crate) fn head_data(&self) -> &Bytes {
+    /// The head's data.
+    pub fn head_data(&self) -> &Bytes {
         &self.newest
     }
 

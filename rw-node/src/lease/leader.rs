@@ -14,7 +14,7 @@ use headwater_node::{Handled, Reply, lease_clock_us};
 use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::status::ElectionFloor;
-use headwater_protocol::{Consistency, Epoch, Error, Lsn};
+use headwater_protocol::{Epoch, Error};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -181,7 +181,7 @@ fn instant(clock_us: u64) -> Option<Duration> {
 /// sends what was true at some moment between the request and the response.
 pub(crate) fn guarded(fence: &Arc<Fence>, handled: Handled) -> Handled {
     let check = |fence: &Fence, response| {
-        if fence.holds() { response } else { withheld(response, fence.committer.visible().get()) }
+        if fence.holds() { response } else { withheld(response) }
     };
     match handled {
         Handled::Now(response) => Handled::Now(check(fence, response)),
@@ -193,13 +193,8 @@ pub(crate) fn guarded(fence: &Arc<Fence>, handled: Handled) -> Handled {
     }
 }
 
-/// Whether such a read depends on this node being the RW.
-pub(crate) fn needs_leader_lease(consistency: Consistency) -> bool {
-    matches!(consistency, Consistency::Strong | Consistency::Bounded(_))
-}
-
-/// The error that replaces `reply`.
-fn withheld(reply: Reply, visible: Lsn) -> Reply {
+/// The error that replaces a write's `reply`.
+fn withheld(reply: Reply) -> Reply {
     // The next RW's log may or may not contain the write.
     let unknown = |lsn| {
         Error::Unknown(format!(
@@ -216,9 +211,6 @@ fn withheld(reply: Reply, visible: Lsn) -> Reply {
         Reply::Recorded { .. } => Error::Unknown(
             "the write's receipt is in the log, but this node lost its etcd leader lease".into(),
         ),
-        read if read.reflects().is_some() => {
-            Error::ReplicaBehind { applied: visible, why: "it lost its etcd leader lease".into() }
-        }
         Reply::Error(error @ (Error::Unknown(_) | Error::ReplicaBehind { .. })) => error,
         _ => Error::NotWritable { rw: String::new() },
     })

@@ -166,7 +166,6 @@ impl Pass {
 
 /// Commits in the default mode. It is safe to repeat.
 async fn commit(rw: &Arc<Rw>, version: Lsn, truncates: Vec<Operation>) -> Reply {
-    rw.committer.log.ready().await;
     let counted = rw.clone();
     let handled =
         rw.decide_or_offload(false, None, Instant::now() + COMMIT_TIMEOUT, move |writer, condition| {

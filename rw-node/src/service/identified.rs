@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use headwater_node::{Handled, Identified, Operation, Origin, Read, Reply, Service, Write, offload};
+use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, offload};
 use headwater_protocol::receipt::producer::ProducerAppend;
 use headwater_protocol::request_id::{Attempt, RequestId};
 use headwater_protocol::shard_write::{Action, ShardWrite};
@@ -53,7 +53,6 @@ impl Rw {
         let (rw, account, Origin { arrival, deadline, .. }) = (self.clone(), origin.account.clone(), origin);
         Handled::Preparing(Box::pin(async move {
             let hashed = offload(|| Hashed::of(identified)).await;
-            rw.committer.log.ready().await;
             rw.write_hashed(hashed, mode, Origin::new(arrival, deadline, &account))
         }))
     }
@@ -103,9 +102,8 @@ impl Rw {
     /// The producer had the receipt by `lsn`, which is visible.
     async fn read_receipt(self: Arc<Self>, append: ProducerAppend, lsn: Lsn, origin: Origin<'_>) -> Reply {
         let (shard, from) = (append.producer.clone(), append.sequence);
-        self.committer.log.ready_for(Some(&shard)).await;
         let scan = Read::Scan { shard, from, limit: 1, bytes_max: 1, with_meta: false };
-        let handled = self.handle(Operation::Read(scan, Consistency::Eventual), origin);
+        let handled = scan.serve(&self, Consistency::Eventual, origin);
         match handled.reply().await {
             Reply::Scan { entries, .. } => match entries.first().map(|entry| append.first_result(entry)) {
                 Some(Ok(seqno)) => Reply::Committed { seqno, lsn }.recorded(true),

@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use headwater_node::{Handled, Write, offload, pace, slice_is_over};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::{CommitMode, Error};
+use headwater_shard_log::{View, Whole};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
@@ -33,7 +34,9 @@ impl Rw {
             // A commit without operations is a read: it needs no receipt, and its user may not log one.
             let id = id.filter(|_| !commit.operations.is_empty());
             return match self.committer.writer.prepare(&commit) {
-                Ok(prefixes) => self.check_prefixes(commit, prefixes, id, mode, deadline),
+                Ok(prefixes) => {
+                    self.check_prefixes(self.log.try_view(Whole), commit, prefixes, id, mode, deadline)
+                }
                 Err(error) => error.into(),
             };
         }
@@ -54,8 +57,9 @@ impl Rw {
     }
 
     /// Continues the prefix checks for one slice, and decides the commit once they are complete.
-    fn check_prefixes(
-        self: &Arc<Self>,
+    fn check_prefixes<'a>(
+        self: &'a Arc<Self>,
+        mut view: Option<View<'a, Whole>>,
         commit: Commit,
         mut prefixes: PrefixChecks,
         id: Option<WriteId>,
@@ -63,10 +67,11 @@ impl Rw {
         deadline: Instant,
     ) -> Handled {
         while !prefixes.is_complete() {
-            if let Err(error) = prefixes.step() {
+            if let Some(Err(error)) = view.map(|view| prefixes.step(view)) {
                 return error.into();
             }
-            if !prefixes.is_complete() && (slice_is_over() || self.committer.log.is_busy()) {
+            view = self.log.try_view(Whole);
+            if !prefixes.is_complete() && (slice_is_over() || view.is_none()) {
                 if self.stop.is_stopped() {
                     return Error::NotWritable { rw: String::new() }.into();
                 }
@@ -79,8 +84,7 @@ impl Rw {
                 let rw = self.clone();
                 return Handled::Preparing(Box::pin(async move {
                     pace().await;
-                    rw.committer.log.ready().await;
-                    rw.check_prefixes(commit, prefixes, id, mode, deadline)
+                    rw.check_prefixes(Some(rw.log.view(Whole).await), commit, prefixes, id, mode, deadline)
                 }));
             }
         }
@@ -93,7 +97,7 @@ impl Rw {
         })
     }
 
-    /// Decides a write now, unless it is large or would wait for the writer lock. The caller starts the flush.
+    /// Decides a write now, unless it is large or would wait for a lock. The caller starts the flush.
     #[inline]
     pub(crate) fn decide_or_offload(
         self: &Arc<Self>,
@@ -102,15 +106,15 @@ impl Rw {
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
-        if is_large || self.committer.writer.is_busy() {
-            return Handled::Preparing(
+        match self.log.try_view(Whole).filter(|_| !is_large && !self.committer.writer.is_busy()) {
+            Some(view) => self.attempt(view, is_large, mode, deadline, decide),
+            None => Handled::Preparing(
                 self.clone().decide_later(is_large, mode, deadline, Box::new(decide)).boxed(),
-            );
+            ),
         }
-        self.attempt(is_large, mode, deadline, decide)
     }
 
-    /// Offloads a large write, and lets a small one wait for the writer lock without blocking its thread.
+    /// Offloads a large write, and lets a small one wait for the locks without blocking its thread.
     async fn decide_later(
         self: Arc<Self>,
         is_large: bool,
@@ -118,30 +122,34 @@ impl Rw {
         deadline: Instant,
         decide: Box<Decide>,
     ) -> Handled {
-        let decide = || {
+        let decide = |view: View<'_, Whole>| {
             if Instant::now() >= deadline {
                 return Error::Overloaded("timed out behind large requests; nothing was written".into())
                     .into();
             }
-            let handled = self.attempt(is_large, mode, deadline, decide);
+            let handled = self.attempt(view, is_large, mode, deadline, decide);
             // Start the flush here, because the session's task may be dropped before the end of its request batch.
             self.wal.wake_flusher();
             handled
         };
-        if is_large {
-            return offload(decide).await;
-        }
-        while self.committer.writer.is_busy() && Instant::now() < deadline {
+        loop {
+            // A large write waits here too, because few calls can be offloaded at a time.
+            let view = self.log.view(Whole).await;
+            if is_large {
+                return offload(|| decide(self.log.blocking_view())).await;
+            }
+            if !self.committer.writer.is_busy() || Instant::now() >= deadline {
+                return decide(view);
+            }
             tokio::time::sleep(BUSY_PAUSE).await;
-            self.committer.log.ready().await;
         }
-        decide()
     }
 
-    /// Decides a write, unless the writer defers it.
+    /// Decides a write, unless the writer defers it. The writer reads the state, so this needs a view.
     #[inline]
     fn attempt(
         self: &Arc<Self>,
+        _: View<'_, Whole>,
         is_large: bool,
         mode: Option<CommitMode>,
         deadline: Instant,
@@ -170,7 +178,6 @@ impl Rw {
         Handled::Preparing(Box::pin(async move {
             loop {
                 tokio::time::sleep(BUSY_PAUSE).await;
-                self.committer.log.ready().await;
                 if self.stop.is_stopped() {
                     return Error::NotWritable { rw: String::new() }.into();
                 }

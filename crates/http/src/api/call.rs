@@ -1,4 +1,4 @@
-//! Executes one request's operations: authorizes them, and passes them to this node's role or to the RW.
+//! Executes one request's operations: passes them through its gate to this node's role or to the RW.
 
 mod write;
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
-use headwater_node::{Operation, Origin, Read, Reply};
+use headwater_node::{Admitted, Gate, Operation, Origin, Read, Reply};
 use headwater_protocol::{CommitMode, Consistency, EntryMeta, Error, PackedMeta, ShardName};
 
 use super::idempotency::IdempotencyKey;
@@ -16,6 +16,7 @@ use super::{Api, Caller};
 pub(super) struct Call {
     pub(super) api: Arc<Api>,
     pub(super) caller: Caller,
+    pub(super) gate: Gate,
     pub(super) headers: HeaderMap,
     pub(super) key: Option<Arc<IdempotencyKey>>,
     /// Set if and only if the route's path has a shard.
@@ -52,15 +53,8 @@ impl Call {
         Origin::new(self.arrival, self.arrival + self.timeout, &self.caller.account)
     }
 
-    pub(super) fn time_left(&self) -> Duration {
-        self.timeout.saturating_sub(self.arrival.elapsed())
-    }
-
-    pub(super) fn authorize(&self, mut operation: Operation) -> Result<Operation, Error> {
-        if let Some(login) = &self.caller.login {
-            operation.authorize(&login.user).map_err(|error| self.api.current.count(error))?;
-        }
-        Ok(operation)
+    pub(super) async fn admit(&self, operation: Operation) -> Result<Admitted, Error> {
+        self.api.current.admit(&self.gate, operation).await
     }
 
     pub(super) async fn read(&self, read: Read) -> Result<(Reply, Metas), Error> {
@@ -72,10 +66,9 @@ impl Call {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Reply, Metas), Error> {
-        let Operation::Read(read, _) = self.authorize(Operation::Read(read, consistency))? else {
-            unreachable!("authorization only narrows a read");
-        };
         let operation = || Operation::Read(read.clone(), consistency);
-        Metas::split(self.api.current.call_across_roles(operation, self.origin(), &self.api.stop).await)
+        Metas::split(
+            self.api.current.call_across_roles(&self.gate, operation, self.origin(), &self.api.stop).await,
+        )
     }
 }

@@ -146,8 +146,8 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    pub(super) fn open(&self, operation: Operation) -> Result<BoxStream<'static, Reply>> {
-        Ok(self.call.api.current.stream(self.call.authorize(operation)?, self.call.origin()))
+    pub(super) async fn open(&self, operation: Operation) -> Result<BoxStream<'static, Reply>> {
+        Ok(self.call.api.current.open(self.call.admit(operation).await?, self.call.origin()))
     }
 
     /// The next reply, once the client has taken the earlier ones.

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, Method, StatusCode};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
+use headwater_node::Gate;
 use headwater_protocol::ShardName;
 use hyper::body::{Body, Incoming};
 use schemars::JsonSchema;
@@ -87,9 +88,11 @@ impl Route {
                     }
                     let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
                     let key = if kind == Kind::Write { IdempotencyKey::of(&headers)? } else { None };
+                    let user = caller.login.as_ref().map(|login| login.user.clone());
                     let call = Call {
                         key: key.clone(),
                         api: api.clone(),
+                        gate: Gate::new(user, caller.account.clone()),
                         caller,
                         headers,
                         shard,

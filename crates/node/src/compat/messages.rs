@@ -4,7 +4,8 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, v2};
 
-use crate::{Operation, Prefix, Read, Reply, Write, codec};
+use crate::native::codec;
+use crate::{Operation, Prefix, Read, Reply, Write};
 
 pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
     let one = |prefix: Prefix| match prefix.parts() {
@@ -20,7 +21,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Read::Names { prefix, after, limit } => {
                 Request::Shards { prefix: one(prefix)?, after, limit, consistency }
             }
-            Read::Retention { .. } => return Err(crate::service::unsupported()),
+            Read::Retention { .. } => return Err(crate::request::handled::unsupported()),
             Read::Tail { shard, limit, bytes_max, .. } => {
                 return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }
@@ -44,7 +45,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode },
             Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
             Write::Retention(_) | Write::Shard(_) | Write::Identified(_) => {
-                return Err(crate::service::unsupported());
+                return Err(crate::request::handled::unsupported());
             }
             Write::Commit(commit) => return Ok(v2::Request::Commit { commit, mode }),
         },
@@ -52,7 +53,7 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
         Operation::WatchPrefix { prefix, .. } => {
             return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? });
         }
-        Operation::Feed { .. } | Operation::LogEnd => return Err(crate::service::unsupported()),
+        Operation::Feed { .. } | Operation::LogEnd => return Err(crate::request::handled::unsupported()),
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
     }))

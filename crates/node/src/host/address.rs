@@ -8,7 +8,6 @@ use headwater_settings::Address;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use super::Host;
 use crate::config::{Common, ConfigError};
 
 /// Outlasts a lookup whose first two name servers are dead, which takes just over 10 s by default.
@@ -44,16 +43,14 @@ pub(crate) fn name_or_ip(configured: Address<'_>, guard: &Guard, bound: SocketAd
     if configured.is_name() && (covers(&name) || !covers(&ip)) { name } else { ip }
 }
 
-impl Host {
-    /// Whether `address` leads to this node and to no other. May resolve a host name.
-    pub async fn is_at(&self, address: &str) -> bool {
-        let Ok(parsed) = Address::parse(address) else { return false };
-        if [&self.address, &self.common.listen].iter().any(|own| Address::parse(own) == Ok(parsed)) {
-            return true;
-        }
-        let Ok(Ok(resolved)) = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await else { return false };
-        leads_only_to(self.listen, &Vec::from_iter(resolved), is_local)
+/// Whether `address` leads only to the listener at `bound`, whose configured addresses are `own`.
+pub(super) async fn is_own(address: &str, own: [&str; 2], bound: SocketAddr) -> bool {
+    let Ok(parsed) = Address::parse(address) else { return false };
+    if own.iter().any(|own| Address::parse(own) == Ok(parsed)) {
+        return true;
     }
+    let Ok(Ok(resolved)) = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await else { return false };
+    leads_only_to(bound, &Vec::from_iter(resolved), is_local)
 }
 
 /// Whether `resolved` includes the listener at `bound`, and no other node. A name may resolve to both IP versions of

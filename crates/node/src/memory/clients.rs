@@ -17,13 +17,12 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use headwater_protocol::Error;
-use headwater_security::Access;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::Memory;
-use crate::feed::Pool;
+use super::feed_pool::Pool;
+use super::{Memory, Plan};
 use ledger::{CONNECTION_BYTES, Ledger, Use};
 pub use socket::SocketMeter;
 pub(super) use waiting::Waiting;
@@ -69,7 +68,6 @@ struct Shared {
     candidate: Arc<Candidate>,
     /// Its key in [`Open`].
     key: Option<u64>,
-    access: OnceLock<Arc<Access>>,
     /// Whether its [`SocketMeter`] has a charge.
     has_backlog: AtomicBool,
     exclusive: tokio::sync::Mutex<()>,
@@ -127,7 +125,6 @@ impl Memory {
             balance: Mutex::default(),
             candidate: Arc::new(Candidate { billed: CONNECTION_BYTES.into(), ..Candidate::default() }),
             key,
-            access: OnceLock::new(),
             has_backlog: false.into(),
             exclusive: Default::default(),
             cold_read_lock: Default::default(),
@@ -215,6 +212,11 @@ impl Account {
     /// Lets one of the connection's requests at a time read evicted entries. Reads from memory do not wait for it (H4).
     pub(crate) async fn cold_read_lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.0.cold_read_lock.lock().await
+    }
+
+    /// The node's memory plan.
+    pub(crate) fn plan(&self) -> &Plan {
+        self.0.memory.plan()
     }
 
     /// The pool that limits the threads and the memory of all the node's feeds.

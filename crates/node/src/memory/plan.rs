@@ -8,7 +8,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Limits;
-use crate::host::{STACK_BYTES, session_threads};
+use crate::threads::{STACK_BYTES, session_threads};
 
 const MIB: u64 = 1 << 20;
 const QUOTA_MIN: u64 = 64 << 10;

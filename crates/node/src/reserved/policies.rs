@@ -19,11 +19,12 @@ pub struct Policies {
 
 /// A change to the policies.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PolicyChange {
     /// The new policy. A removal uses only its prefix.
-    pub(crate) policy: RetentionPolicy,
+    pub policy: RetentionPolicy,
     /// Whether the prefix is left without a policy.
-    pub(crate) is_removal: bool,
+    pub is_removal: bool,
 }
 
 impl PolicyChange {

@@ -151,10 +151,9 @@ impl Executor<'_> {
             if standard.prefix.is_empty() {
                 return Ok(standard);
             }
-            // A drop leaves only tombstones, so the first shard shows whether there was one.
-            let (first, ..) =
-                self.node.list_page(&standard.prefix, String::new(), 1, self.consistency).await?;
-            if !first.iter().any(|shard| shard.deleted) && !self.transaction.writes_under(&standard.prefix) {
+            if !self.node.was_dropped(&standard.prefix, self.consistency).await?
+                && !self.transaction.writes_under(&standard.prefix)
+            {
                 return Ok(standard);
             }
         }

@@ -75,7 +75,8 @@ impl Executor<'_> {
             }
             Keys::Many { pattern, range, list: None } => {
                 self.node.permit_role(role)?;
-                let mut prefixes = self.node.principal.narrow(&(table.prefix.clone() + &pattern.prefix()))?;
+                let mut prefixes =
+                    self.node.gate.user().narrow(&(table.prefix.clone() + &pattern.prefix()))?;
                 prefixes.retain(|prefix| !table.prefix.is_empty() || !prefix.starts_with(RESERVED));
                 if !prefixes.is_empty() {
                     let listing = Listing::start(

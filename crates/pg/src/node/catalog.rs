@@ -53,13 +53,10 @@ impl Node {
     /// A node applies its log in order. So the result is also the catalog of every response that the session has had
     /// since it cached that version.
     pub(crate) fn applied_catalog(&self) -> Option<Arc<Version>> {
-        let (name, cached) = (catalog::SHARD.as_str(), self.catalog.newest.upgrade()?);
-        let is_head = self.shared.current.with_shard_log(|log| {
-            // A long commit is changing the catalog, and a read would block this thread.
-            !(log.is_busy() && log.is_fenced(name))
-                && log
-                    .visit_head(name, |bounds, data| cached.has_head(bounds.head, data))
-                    .unwrap_or(cached.entry.is_none())
+        let cached = self.catalog.newest.upgrade()?;
+        let is_head = self.shared.current.try_view(&catalog::SHARD, |view| {
+            view.read(|shard| cached.has_head(shard.bounds().head, shard.head_data()))
+                .unwrap_or(cached.entry.is_none())
         });
         is_head?.then_some(cached)
     }

@@ -9,7 +9,7 @@
 
 use std::time::Instant;
 
-use headwater_client::{Client, ClientError};
+use headwater_client::ClientError;
 use headwater_forward::Forwarder;
 use headwater_node::{Reply, WriteTarget};
 use headwater_protocol::commit::Commit;
@@ -68,19 +68,16 @@ impl Node {
         let deadline = self.deadline(Instant::now());
         loop {
             let target = self.target(forwarder, deadline).await?;
-            // Checked second, so that the target is that of the same log.
+            let write = self.admit(commit.clone(), mode).await?;
+            // Checked last, so that the target is that of the same log.
             self.forwarding.history.check(self)?;
             let reply = match target.upstream {
-                None => self.write_here(commit.clone(), mode).await?,
+                None => self.write_here(write).await?,
                 Some((_, epoch)) => {
-                    let left = deadline.saturating_duration_since(Instant::now());
                     // This node would reject it as the RW too.
                     commit.check(self.shared.entry_bytes_max)?;
-                    let send = async |client: Client| {
-                        client.in_epoch(epoch).with_commit(mode).with_deadline(left).commit(&commit).await
-                    };
-                    match self.wait(forwarder.send(target, commit.bytes(), send), true).await? {
-                        Ok(outcome) => Reply::Commit(outcome),
+                    match self.wait(forwarder.send(&write, target, Some(epoch), deadline), true).await? {
+                        Ok((outcome, _)) => Reply::Commit(outcome),
                         Err(ClientError::Refused(error)) => error.into(),
                         Err(error) => return Err(failure(error)),
                     }

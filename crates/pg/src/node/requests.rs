@@ -1,4 +1,4 @@
-//! Typed requests to the node. None of them checks permissions: see [`Node::permit`].
+//! Typed requests to the node.
 
 use headwater_node::reserved::CATALOG;
 use headwater_node::{Read, Reply, pace};
@@ -9,7 +9,7 @@ use headwater_protocol::{
 };
 use headwater_shard_log::{Bounds, Earlier};
 
-use super::Node;
+use super::{Node, Sender};
 use crate::error::SqlError;
 use crate::settings::SynchronousCommit;
 
@@ -81,7 +81,7 @@ impl Node {
         consistency: Consistency,
     ) -> Result<(Option<Entry>, Option<PackedMeta>), SqlError> {
         let read = || Read::Head { shard: shard.clone(), with_meta };
-        match self.read(read, consistency).await?.split_meta() {
+        match self.read(Sender::User, read, consistency).await?.split_meta() {
             (Reply::Head { entry, reflects }, mut metas) => {
                 self.is_rw = reflects.served == Served::Rw;
                 Ok((entry, with_meta.then(|| metas.pop().unwrap_or_default())))
@@ -104,7 +104,7 @@ impl Node {
         let (from, limit) = (seqno_of(from), u32::try_from(limit).unwrap_or(u32::MAX));
         let bytes_max = bytes_max.min(SCAN_BYTES_MAX as usize) as u32;
         let read = || Read::Scan { shard: shard.clone(), from, limit, bytes_max, with_meta };
-        match self.read(read, consistency).await?.split_meta() {
+        match self.read(Sender::User, read, consistency).await?.split_meta() {
             (Reply::Scan { entries, more, .. }, mut metas) => {
                 if with_meta {
                     metas.resize(entries.len(), PackedMeta::NONE);
@@ -126,7 +126,8 @@ impl Node {
             let batch;
             (batch, shards) = shards.split_at(shards.len().min(STATES_MAX));
             let read = || Read::Heads { shards: batch.to_vec(), with_data: false };
-            let Reply::Heads { shards: found, reflects } = self.read(read, consistency).await? else {
+            let Reply::Heads { shards: found, reflects } = self.read(Sender::User, read, consistency).await?
+            else {
                 unreachable!("unexpected response to a read of heads");
             };
             states.extend(found.iter().map(|info| info.as_ref().map_or(State::Unwritten, State::of)));
@@ -147,10 +148,23 @@ impl Node {
         consistency: Consistency,
     ) -> Result<(Vec<ShardInfo>, bool, Lsn), SqlError> {
         let read = || Read::List { prefix: prefix.into(), after: after.clone(), limit, with_deleted: true };
-        match self.read(read, consistency).await? {
+        match self.read(Sender::User, read, consistency).await? {
             Reply::List { shards, more, reflects } => Ok((shards, more, reflects.lsn)),
             other => unreachable!("unexpected response to a listing: {other:?}"),
         }
+    }
+
+    /// Whether a table with this prefix was dropped. A user can create a table without access to its shards.
+    pub(crate) async fn was_dropped(
+        &mut self,
+        prefix: &str,
+        consistency: Consistency,
+    ) -> Result<bool, SqlError> {
+        // A drop leaves only tombstones, so the first shard shows whether there was one.
+        let read =
+            || Read::List { prefix: prefix.into(), after: String::new(), limit: 1, with_deleted: true };
+        let first = self.read(Sender::Endpoint, read, consistency).await?;
+        Ok(matches!(first, Reply::List { shards, .. } if shards.iter().any(|shard| shard.deleted)))
     }
 
     pub(crate) async fn commit(&mut self, commit: Commit) -> Result<Outcome, SqlError> {

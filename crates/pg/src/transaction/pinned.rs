@@ -42,7 +42,10 @@ impl Pinned {
         // The other half is for the statement's pages and rows.
         let (bytes_max, mut held) = ((node.account.room() / 2).min(PIN_BYTES_MAX), Held::new(&node.account));
         let reserve = move |bytes| bytes as u64 <= bytes_max && held.resize(bytes).is_ok();
-        let pin = log.as_ref().map(|log| log.pin(selects, reserve));
+        let pin = match &log {
+            Some(log) => Some(log.pin(selects, reserve).await),
+            None => None,
+        };
         // The barrier shows that the log is at one LSN, unless a checkpoint has been loaded since.
         let pin = pin.filter(|_| log.as_ref().map(|log| log.loads()) == loads);
         let lsn = transaction.snapshot.unwrap_or(pin.as_ref().map_or(barrier, |pin| pin.lsn().max(barrier)));

@@ -44,9 +44,9 @@ impl ReplicaState {
         // Most reads need two timestamps: their shard's and one page's.
         let reads_max = if upstream.is_behind() { room / 2 } else { SPECULATIVE_READS_MAX.min(room / 2) };
         let mut words = Vec::new();
-        // `words` looks up the shard, which would block while a large commit is being applied (C3).
-        for read in reads.take(reads_max).take_while(|_| !self.log.is_busy()) {
-            words.extend(Levels::new(read.scope(), &upstream.layout, &self.log).words());
+        for read in reads.take(reads_max) {
+            let Some(view) = self.log.try_view(&read) else { break };
+            words.extend(Levels::new(read.scope(), &upstream.layout).words(view.shard_bounds()));
         }
         let (fetch, is_first) = upstream.queue.request(words.into_iter(), words_max);
         Box::pin(async move { upstream.queue.park(Some(fetch), deadline).await.is_ok() && is_first })

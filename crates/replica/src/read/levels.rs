@@ -17,7 +17,7 @@
 use std::ops::RangeInclusive;
 
 use headwater_protocol::{Lsn, Served};
-use headwater_shard_log::{Bounds, Scope, ShardLog};
+use headwater_shard_log::{Bounds, Scope};
 use headwater_timestamp::{Layout, Position};
 
 use crate::ablations;
@@ -47,7 +47,6 @@ pub(crate) enum Blocked {
 pub(crate) struct Levels<'a> {
     scope: Scope<'a>,
     layout: &'a Layout,
-    log: &'a ShardLog,
     /// An LSN that suffices whatever the read touches.
     any: Option<Lsn>,
     /// An LSN that suffices for these pages.
@@ -58,14 +57,15 @@ pub(crate) struct Levels<'a> {
 
 impl<'a> Levels<'a> {
     #[inline]
-    pub(crate) fn new(scope: Scope<'a>, layout: &'a Layout, log: &'a ShardLog) -> Levels<'a> {
-        Levels { scope, layout, log, any: None, pages: None, has_waited: false }
+    pub(crate) fn new(scope: Scope<'a>, layout: &'a Layout) -> Levels<'a> {
+        Levels { scope, layout, any: None, pages: None, has_waited: false }
     }
 
     /// Tries the levels in order. `timestamp` returns a word's value if it has one that is valid for this read.
     pub(crate) fn check(
         &mut self,
         applied: &Position,
+        bounds: impl FnOnce() -> Option<Bounds>,
         mut timestamp: impl FnMut(usize) -> Option<Lsn>,
     ) -> Result<Current, Blocked> {
         if self.any.is_some_and(|lsn| applied.get() >= lsn) {
@@ -82,7 +82,7 @@ impl<'a> Levels<'a> {
         if self.suffices(timestamp(self.layout.shard(shard))?, applied) {
             return Ok(Current { served: Served::Shard, pages: None });
         }
-        let pages = self.touched(self.log.bounds(shard)).ok_or(Blocked::OnApply)?;
+        let pages = self.touched(bounds()).ok_or(Blocked::OnApply)?;
         let mut newest = Lsn::ZERO;
         for word in self.layout.page_words(shard, pages.clone()) {
             newest = newest.max(timestamp(word)?);
@@ -101,11 +101,10 @@ impl<'a> Levels<'a> {
         self.any.into_iter().chain(self.pages.as_ref().map(|(_, lsn)| *lsn)).min()
     }
 
-    /// The shard and page words that the read may need.
-    pub(crate) fn words(&self) -> impl Iterator<Item = usize> + use<'a> {
+    /// The shard and page words that the read may need, if its shard has these bounds.
+    pub(crate) fn words(&self, bounds: Option<Bounds>) -> impl Iterator<Item = usize> + use<'a> {
         let (layout, shard) = (self.layout, self.shard());
-        let pages =
-            shard.and_then(|shard| Some(layout.page_words(shard, self.touched(self.log.bounds(shard))?)));
+        let pages = shard.and_then(|shard| Some(layout.page_words(shard, self.touched(bounds)?)));
         shard.map(|shard| layout.shard(shard)).into_iter().chain(pages.into_iter().flatten())
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use headwater_protocol::regions::region;
 use headwater_protocol::{Lsn, Served};
 use headwater_rdma::{Read, Transport};
-use headwater_shard_log::{Bounds, Query};
+use headwater_shard_log::{Bounds, Query, View};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 use tracing::{Instrument, debug_span};
@@ -50,13 +50,13 @@ pub enum Arrival {
 }
 
 impl ReplicaState {
-    /// Serves `query` as of `arrival` or later, if that needs no waiting.
+    /// Serves a query as of `arrival` or later, if that needs no waiting.
     #[inline]
-    pub fn strong_at_once<Q: Query>(&self, query: &Q, arrival: Arrival) -> Option<Q::Output> {
+    pub fn serve_strong<Q: Query>(&self, view: View<'_, &Q>, arrival: Arrival) -> Option<Q::Output> {
         let upstream = self.current();
         let upstream = upstream.as_deref().filter(|_| ablations::shares())?;
-        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
-        self.attempt(upstream, query, &mut levels, arrival).ok()
+        let mut levels = Levels::new(view.query().scope(), &upstream.layout);
+        self.attempt(upstream, view, &mut levels, arrival).ok()
     }
 
     /// Over verbs, serves `query` if one RDMA READ of its own shows that the state is current. For a thread that has
@@ -73,8 +73,11 @@ impl ReplicaState {
         let global =
             upstream.validate(Lsn::new(wait(upstream.link.read(region::TIMESTAMPS, word), upstream)?))?;
         self.catch_up(upstream, global);
-        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
-        self.serve(query, &mut levels, Source::OwnFetch, |at| (at == word).then_some(global)).ok()
+        let mut levels = Levels::new(query.scope(), &upstream.layout);
+        self.serve(self.log.blocking_view(query), &mut levels, Source::OwnFetch, |at| {
+            (at == word).then_some(global)
+        })
+        .ok()
     }
 
     /// Serves `query` as of `arrival` or later; none if `deadline` passes first.
@@ -116,16 +119,16 @@ impl ReplicaState {
         arrival: Nanos,
         deadline: Instant,
     ) -> Result<Q::Output, Interrupted> {
-        let mut levels = Levels::new(query.scope(), &upstream.layout, &self.log);
+        let mut levels = Levels::new(query.scope(), &upstream.layout);
         let found = self.positions.applied.get();
         let mut since = Arrival::At(arrival);
         let mut fetch: Option<FetchId> = None;
         let mut words_max = upstream.speculative_words_max();
         loop {
-            self.log.ready_for(query.scope().shard()).await;
-            let blocked = match self.attempt(upstream, query, &mut levels, since) {
+            let view = self.log.view(query).await;
+            let blocked = match self.attempt(upstream, view, &mut levels, since) {
                 Ok(response) => {
-                    ablations::count_false_wait(&self.log, query.scope(), found, &levels);
+                    ablations::count_false_wait(view, found, &levels);
                     return Ok(response);
                 }
                 Err(blocked) => blocked,
@@ -139,7 +142,7 @@ impl ReplicaState {
                 if upstream.lease_left_us() == 0 || upstream.transport == Transport::Shm {
                     return Err(Interrupted::EpochLeaseExpired);
                 }
-                let (id, is_first) = upstream.queue.request(levels.words(), words_max);
+                let (id, is_first) = upstream.queue.request(levels.words(view.shard_bounds()), words_max);
                 (fetch, words_max) = (Some(id), FETCH_WORDS_MAX);
                 since = if is_first { Arrival::Fetched(arrival) } else { since };
             }
@@ -163,13 +166,13 @@ impl ReplicaState {
     fn attempt<Q: Query>(
         &self,
         upstream: &Upstream,
-        query: &Q,
+        view: View<'_, &Q>,
         levels: &mut Levels<'_>,
         arrival: Arrival,
     ) -> Result<Q::Output, Blocked> {
         if let Some(table) = upstream.leased_table()
-            && let Ok(response) =
-                self.serve(query, levels, Source::Lease, |word| Some(table.timestamp(query.scope(), word)))
+            && let Ok(response) = self
+                .serve(view, levels, Source::Lease, |word| Some(table.timestamp(view.query().scope(), word)))
         {
             return Ok(response);
         }
@@ -177,7 +180,7 @@ impl ReplicaState {
         if let Some((lsn, _)) = global {
             self.catch_up(upstream, lsn);
         }
-        self.serve(query, levels, global.map_or(Source::SharedFetch, |(_, source)| source), |word| {
+        self.serve(view, levels, global.map_or(Source::SharedFetch, |(_, source)| source), |word| {
             let stamp = if word == upstream.layout.global() {
                 global
             } else {
@@ -222,18 +225,19 @@ impl ReplicaState {
     #[inline]
     pub(crate) fn serve<Q: Query>(
         &self,
-        query: &Q,
+        view: View<'_, &Q>,
         levels: &mut Levels<'_>,
         source: Source,
         timestamp: impl Fn(usize) -> Option<Lsn>,
     ) -> Result<Q::Output, Blocked> {
         loop {
-            let Current { mut served, pages } = levels.check(&self.positions.applied, &timestamp)?;
+            let Current { mut served, pages } =
+                levels.check(&self.positions.applied, || view.shard_bounds(), &timestamp)?;
             if (served, source) == (Served::ReusedGlobal, Source::OwnFetch) {
                 served = Served::FetchedGlobal;
             }
             let counts = &self.stats.counts;
-            let (response, bounds) = self.execute(query, served);
+            let (response, bounds) = self.execute(view, served);
             if pages.is_some_and(|pages| !levels.stays_within(&pages, bounds)) {
                 continue;
             }
@@ -263,16 +267,16 @@ impl ReplicaState {
     }
 
     /// Serves from the state as it is now.
-    pub fn answer<Q: Query>(&self, query: &Q, served: Served) -> Q::Output {
-        let (response, _) = self.execute(query, served);
+    pub fn serve_applied<Q: Query>(&self, view: View<'_, &Q>, served: Served) -> Q::Output {
+        let (response, _) = self.execute(view, served);
         self.stats.counts.add(served as usize, Q::reads(&response));
         response
     }
 
     #[inline(always)]
-    fn execute<Q: Query>(&self, query: &Q, served: Served) -> (Q::Output, Option<Bounds>) {
+    fn execute<Q: Query>(&self, view: View<'_, &Q>, served: Served) -> (Q::Output, Option<Bounds>) {
         let began = self.stats.counts.add(EXECUTED, 1).is_multiple_of(TIMED_ONE_IN).then(Instant::now);
-        let result = query.execute(&self.log, self.positions.applied.get(), served);
+        let result = view.execute(self.positions.applied.get(), served);
         if let Some(each) = began.and_then(|began| began.elapsed().checked_div(Q::reads(&result.0) as u32)) {
             self.stats.serve.record_many(each, Q::reads(&result.0));
         }

@@ -49,17 +49,14 @@ impl ShardLog {
         self.map(hash).read().is_fenced(hash)
     }
 
-    /// Like [`ShardLog::ready`], but for a read of one `shard` it waits only if that is fenced.
+    /// Whether a read of one `shard`, or else of everything, would block.
     #[inline]
-    pub async fn ready_for(&self, shard: Option<&ShardName>) {
-        if self.is_busy() && shard.is_none_or(|shard| self.is_fenced(shard.as_str())) {
-            // Boxed, because every waiting read would carry the space.
-            Box::pin(self.ready()).await;
-        }
+    pub(crate) fn blocks(&self, shard: Option<&ShardName>) -> bool {
+        self.is_busy() && shard.is_none_or(|shard| self.is_fenced(shard.as_str()))
     }
 
-    /// Waits while the log [is busy](ShardLog::is_busy). Read without suspending in between. Cancel-safe.
-    pub async fn ready(&self) {
+    /// Waits while the log [is busy](ShardLog::is_busy). Cancel-safe.
+    pub(crate) async fn idle(&self) {
         for _ in 0..AWAITED_COMMITS_MAX {
             let ended = self.busy.ended.notified();
             if !self.is_busy() {

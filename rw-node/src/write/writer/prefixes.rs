@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use headwater_protocol::commit::Condition;
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::{PrefixWatch, ShardLog};
+use headwater_shard_log::{PrefixWatch, ShardLog, View, Whole};
 
 use super::State;
 
@@ -56,13 +56,13 @@ impl PrefixChecks {
     }
 
     /// Visits the next few shards.
-    pub(crate) fn step(&mut self) -> Result<(), Error> {
+    pub(crate) fn step(&mut self, view: View<'_, Whole>) -> Result<(), Error> {
         let Some(Check { prefix, since, violation, changes, .. }) = self.checks.get_mut(self.completed)
         else {
             return Ok(());
         };
-        changes.get_or_insert_with(|| self.log.flag_prefix(prefix));
-        let (snapshot, after) = (self.log.snapshot(), self.after.take());
+        changes.get_or_insert_with(|| view.flag_prefix(prefix));
+        let (snapshot, after) = (view.snapshot(), self.after.take());
         if snapshot.lsn() > *since {
             let (mut names, more) =
                 snapshot.names(prefix, after.as_ref().map(ShardName::as_str), STEP_SHARDS, true);

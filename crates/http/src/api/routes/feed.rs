@@ -81,7 +81,7 @@ pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Chang
 }
 
 async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> Result<()> {
-    let (mut replies, mut has_caught_up) = (producer.open(operation)?, false);
+    let (mut replies, mut has_caught_up) = (producer.open(operation).await?, false);
     while query.follow || !has_caught_up {
         let (Reply::Feed { gap, mut batch }, _) = producer.next(&mut replies).await? else {
             return Err(ApiError::unexpected_reply());
@@ -95,7 +95,7 @@ async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> R
         if batch.changes.is_empty() && gap.is_none() && !catches_up {
             continue;
         }
-        if producer.call.api.current.with_shard_log(|log| log.format()) >= Some(FEED_PREFIXES) {
+        if producer.call.api.current.log().map(|log| log.format()) >= Some(FEED_PREFIXES) {
             batch.position.set_prefix(&query.prefix);
         }
         let sizes =

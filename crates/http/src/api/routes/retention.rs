@@ -1,6 +1,6 @@
 //! Retention policies.
 
-use headwater_client::{Client, Outcome, RetentionPolicy};
+use headwater_client::{Outcome, RetentionPolicy};
 use headwater_node::reserved::policies::PolicyChange;
 use headwater_node::{Read, Reply, Write};
 use schemars::JsonSchema;
@@ -88,22 +88,16 @@ pub(super) async fn set(
     let mut policy = RetentionPolicy::new(body.prefix);
     (policy.max_entries, policy.max_bytes, policy.max_age_ms) =
         (body.max_entries, body.max_bytes, body.max_age_ms);
-    let policy = &policy;
     policy.check().map_err(ApiError::invalid)?;
-    let write = Write::Retention(PolicyChange::set(policy.clone()).into());
-    let forward = |client: Client| async move { client.set_retention(policy).await };
-    let changed = call.write(&write, has_effect, forward).await?;
-    Ok(Json::small(Changed { changed }))
+    change(&call, PolicyChange::set(policy)).await
 }
 
 pub(super) async fn remove(call: Call, query: RemoveRetention, (): ()) -> Result<Json<Changed>> {
-    let prefix = &super::prefix(query.prefix)?;
-    let write = Write::Retention(PolicyChange::remove(prefix.clone()).into());
-    let forward = |client: Client| async move { client.remove_retention(prefix).await };
-    let changed = call.write(&write, has_effect, forward).await?;
-    Ok(Json::small(Changed { changed }))
+    change(&call, PolicyChange::remove(super::prefix(query.prefix)?)).await
 }
 
-fn has_effect(outcome: Outcome, _repeated: bool) -> bool {
-    matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty())
+async fn change(call: &Call, change: PolicyChange) -> Result<Json<Changed>> {
+    let (outcome, _) = call.write(&Write::Retention(change.into())).await?;
+    let changed = matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty());
+    Ok(Json::small(Changed { changed }))
 }

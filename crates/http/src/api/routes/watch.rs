@@ -95,7 +95,7 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
     let (mut position, mut has_caught_up) = (start.unwrap_or(end), false);
     let from = Seqno::new(position.next).map_err(ApiError::invalid)?;
     let mut replies =
-        producer.open(Operation::Watch { shard: call.shard().clone(), from, with_meta: true })?;
+        producer.open(Operation::Watch { shard: call.shard().clone(), from, with_meta: true }).await?;
     loop {
         if !has_caught_up && position.next >= end.next {
             has_caught_up = true;

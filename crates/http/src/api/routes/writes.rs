@@ -1,7 +1,7 @@
 //! Appends, removals and atomic commits.
 
 use bytes::Bytes;
-use headwater_client::{Client, Commit, Effect, Outcome};
+use headwater_client::{Commit, Effect, Outcome};
 use headwater_json::{CommitJson, EffectJson, Name, SeqnoJson};
 use headwater_node::Write;
 use headwater_protocol::Lsn;
@@ -105,14 +105,9 @@ async fn write_shard(
 ) -> Result<(Effect, Lsn, bool)> {
     let mut write = ShardWrite::new(call.shard(), action);
     write.precondition = precondition::of_write(&call.headers)?.map(Box::new);
-    let (operation, write) = (Write::Shard(write.clone()), &write);
-    let forward = |client: Client| async move { client.write_shard(write).await };
-    let local = |outcome, repeated| (outcome, repeated);
     let (outcome, repeated) = match producer {
-        None => call.write(&operation, local, forward).await?,
-        Some(_) if write.precondition.is_none() => {
-            call.write_with_id(&operation, producer, local, &forward).await?
-        }
+        None => call.write(&Write::Shard(write)).await?,
+        Some(_) if write.precondition.is_none() => call.write_with_id(&Write::Shard(write), producer).await?,
         Some(_) => {
             return Err(ApiError::invalid("an append with a producer cannot have If-Match or If-None-Match"));
         }
@@ -144,9 +139,7 @@ pub(super) async fn commit(
 ) -> Result<Json<Committed>> {
     let commit = Commit::try_from(body).map_err(ApiError::invalid)?;
     commit.check(call.api.options.entry_bytes_max)?;
-    let sent = &commit;
-    let forward = |client: Client| async move { client.commit(sent).await };
-    match call.write(&Write::Commit(commit.clone()), |outcome, _| outcome, forward).await? {
+    match call.write(&Write::Commit(commit.clone())).await?.0 {
         Outcome::Committed { lsn, effects } => {
             let bytes = estimate(commit.operations.iter().map(|operation| operation.shard().as_str().len()));
             Ok(Json::new(bytes, move |_| Committed {

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use headwater_security::{Guard, Principal};
 use tracing::warn;
 
 use super::ledger::{CONNECTION_BYTES, Use};
@@ -18,18 +17,10 @@ impl Candidate {
 }
 
 impl Account {
-    /// Closes the connection once its user is removed, or loses a permission of `principal`.
-    pub fn close_if_revoked(&self, guard: &Guard, principal: &Principal) {
-        if let Some(users) = &guard.users {
-            let candidate = self.0.candidate.clone();
-            let access = self.0.access.get_or_init(|| users.track(principal, false));
-            access.on_revoke(move || candidate.close("its user was removed or has lost permissions"));
-        }
-    }
-
-    /// Whether the connection is closed because its user can no longer access some shards.
-    pub(crate) fn has_lost_shards(&self) -> bool {
-        self.0.access.get().is_some_and(|access| access.has_lost_shards())
+    /// A function that closes the connection. It does not keep the account open.
+    pub(crate) fn closer(&self, reason: &'static str) -> impl FnOnce() + use<> {
+        let candidate = self.0.candidate.clone();
+        move || candidate.close(reason)
     }
 
     /// Why the connection must end, if it must. It starts no further request, but completes its writes in flight.

@@ -6,6 +6,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
+use std::sync::Once;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -48,7 +49,10 @@ impl SocketMeter {
     pub fn new(socket: &TcpStream, is_encrypted: bool, account: &Account) -> SocketMeter {
         let cap = (account.0.memory.plan().buffers / 1024).clamp(*UNSENT_BYTES.start(), *UNSENT_BYTES.end());
         // If a sandbox lacks this option, the backlog is larger but still charged.
-        let _ = SockRef::from(socket).set_tcp_notsent_lowat(cap as u32);
+        if let Err(error) = SockRef::from(socket).set_tcp_notsent_lowat(cap as u32) {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| warn!(%error, "TCP_NOTSENT_LOWAT unavailable; send queues are not capped"));
+        }
         SocketMeter {
             socket: socket.as_raw_fd(),
             is_encrypted,
@@ -132,7 +136,7 @@ impl SocketMeter {
         let mut info = [0_u32; libc::SK_MEMINFO_WMEM_QUEUED as usize + 1];
         let mut bytes = size_of_val(&info) as libc::socklen_t;
         // SAFETY: both pointers are valid during the call, and the kernel writes at most `bytes` to `info`.
-        unsafe {
+        let result = unsafe {
             libc::getsockopt(
                 self.socket,
                 libc::SOL_SOCKET,
@@ -141,6 +145,11 @@ impl SocketMeter {
                 &raw mut bytes,
             )
         };
+        if result != 0 {
+            static WARNED: Once = Once::new();
+            let error = io::Error::last_os_error();
+            WARNED.call_once(|| warn!(%error, "SO_MEMINFO unavailable; socket buffers are not charged"));
+        }
         (
             info[libc::SK_MEMINFO_WMEM_QUEUED as usize].into(),
             info[libc::SK_MEMINFO_RMEM_ALLOC as usize].into(),

@@ -134,6 +134,15 @@ async fn a_stream_waits_for_memory_unless_its_reply_can_never_fit() {
 }
 
 #[tokio::test]
+async fn a_stream_stops_waiting_if_no_stream_gets_memory() {
+    let (memory, began) = (memory(8 * MIB, 0), Instant::now());
+    let (_other, (_, mut charge)) = (holding(&memory, 6 * MIB), holding(&memory, 0));
+    let result = tokio::time::timeout(SILENT_MAX, charge.wait_unless_stalled(4 * MIB, GRACE)).await.unwrap();
+    assert!(matches!(result, Err(Error::Overloaded(_))));
+    assert!(began.elapsed() >= GRACE);
+}
+
+#[tokio::test]
 async fn a_send_queue_is_charged_until_it_is_read_or_memory_is_short() {
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
@@ -163,4 +172,7 @@ async fn a_send_queue_is_charged_until_it_is_read_or_memory_is_short() {
     let (_, mut other) = holding(&memory, 0);
     other.set(60 * MIB);
     tokio::time::timeout(SILENT_MAX, meter.stalled()).await.unwrap();
+    drop((meter, socket));
+    let end = client.read_to_end(&mut Vec::new()).await;
+    assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }

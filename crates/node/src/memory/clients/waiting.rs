@@ -45,6 +45,10 @@ impl BufferCharge {
 
     /// Releases the charge, and waits until a reply of `bytes` is [admitted](BufferCharge::admit_reply).
     pub(crate) async fn wait_for(&mut self, bytes: u64) -> Result<(), Error> {
+        self.wait_unless_stalled(bytes, STALL_MAX).await
+    }
+
+    pub(super) async fn wait_unless_stalled(&mut self, bytes: u64, stall_max: Duration) -> Result<(), Error> {
         self.release();
         let memory = self.account.0.memory.clone();
         let waiting = &memory.0.waiting;
@@ -55,7 +59,7 @@ impl BufferCharge {
             if std::mem::replace(&mut granted, progress()) != granted {
                 since = Instant::now();
             }
-            if billed(bytes) > memory.ledger().limit(Use::Large) || since.elapsed() >= STALL_MAX {
+            if billed(bytes) > memory.ledger().limit(Use::Large) || since.elapsed() >= stall_max {
                 return Err(error);
             }
             let _ = timeout(RETRY, waiting.released.notified()).await;

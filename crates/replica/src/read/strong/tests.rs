@@ -126,6 +126,10 @@ impl Pair {
         }
     }
 
+    fn strong_at_once(&self, query: &Lookup, arrival: Arrival) -> Option<Reply> {
+        self.state.serve_strong(self.state.log.blocking_view(query), arrival)
+    }
+
     async fn strong(&self, query: &Lookup, arrival: Nanos) -> Reply {
         self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap()
     }
@@ -252,7 +256,7 @@ async fn r3_the_first_level_that_suffices_serves() {
 fn r3_a_read_that_need_not_wait_does_not() {
     let pair = Pair::new(LAYOUT);
     pair.written("a", 3);
-    let at_once = |arrival| pair.state.strong_at_once(&head("a"), Arrival::At(arrival)).as_ref().map(served);
+    let at_once = |arrival| pair.strong_at_once(&head("a"), Arrival::At(arrival)).as_ref().map(served);
     let now = pair.now();
     assert_eq!(at_once(now), Some(Served::FetchedGlobal));
     assert_eq!(at_once(now), Some(Served::ReusedGlobal));

@@ -2,6 +2,7 @@
 
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
+use headwater_shard_log::Whole;
 
 use super::*;
 
@@ -13,7 +14,7 @@ impl Unflushed {
             Err(error) => return (Err(error), Lsn::ZERO),
         };
         while !prefixes.is_complete() {
-            prefixes.step().unwrap();
+            prefixes.step(self.log.blocking_view(Whole)).unwrap();
         }
         let decided = self.writer.commit(commit, prefixes, LOCAL);
         let result = match decided.reply {
@@ -165,12 +166,12 @@ fn a_prefix_check_in_steps_sees_a_change_behind_it() {
         let mut commit = Commit::new();
         commit.conditions.push(Condition::PrefixUnchanged { prefix: "p/".into(), since });
         let mut prefixes = test.writer.prepare(&commit).unwrap();
-        prefixes.step().unwrap();
+        prefixes.step(test.log.blocking_view(Whole)).unwrap();
         assert!(!prefixes.is_complete());
         test.cas(changed, Some(0));
         test.make_visible();
         while !prefixes.is_complete() {
-            prefixes.step().unwrap();
+            prefixes.step(test.log.blocking_view(Whole)).unwrap();
         }
         let reply = test.writer.commit(commit, prefixes, LOCAL).reply;
         assert_eq!(matches!(reply, Reply::Commit(Outcome::Committed { .. })), holds, "{reply:?}");

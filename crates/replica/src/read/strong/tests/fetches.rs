@@ -23,9 +23,9 @@ async fn r1_a_fetch_does_not_serve_a_read_that_arrived_while_it_was_in_flight() 
     let (query, before) = (head("a"), pair.now());
     assert_eq!(served(&pair.fetching(pair.strong(&query, before)).await), Served::FetchedGlobal);
     let during = Nanos(pair.state.nanos(pair.link.sampled.lock()[0]).0 + 1);
-    assert!(pair.state.strong_at_once(&query, Arrival::At(before)).is_some());
-    assert!(pair.state.strong_at_once(&query, Arrival::At(during)).is_none());
-    assert!(pair.state.strong_at_once(&query, Arrival::Now).is_none());
+    assert!(pair.strong_at_once(&query, Arrival::At(before)).is_some());
+    assert!(pair.strong_at_once(&query, Arrival::At(during)).is_none());
+    assert!(pair.strong_at_once(&query, Arrival::Now).is_none());
 }
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn soon_after_a_lag_one_fetch_has_the_shard_words_of_many_connections() {
     let batches = (0..64).map(|n| pair.state.prefetch([head(&n.to_string())].into_iter(), deadline));
     pair.fetching(join_all(batches)).await;
     for n in 0..64 {
-        let response = pair.state.strong_at_once(&head(&n.to_string()), Arrival::At(arrival));
+        let response = pair.strong_at_once(&head(&n.to_string()), Arrival::At(arrival));
         assert_eq!(response.as_ref().map(served), Some(Served::Shard), "{n}");
     }
 }
@@ -119,9 +119,8 @@ async fn a_batch_waits_once_and_then_only_reads_that_are_behind_wait() {
     assert!(pair.state.needs_fetch(arrival));
     let batch = pair.state.prefetch(queries.iter().cloned(), arrival + Duration::from_secs(600));
     assert!(pair.fetching(batch).await);
-    let at_once = |query| {
-        pair.state.strong_at_once(&query, Arrival::At(pair.state.nanos(arrival))).as_ref().map(served)
-    };
+    let at_once =
+        |query| pair.strong_at_once(&query, Arrival::At(pair.state.nanos(arrival))).as_ref().map(served);
     assert_eq!(queries.map(at_once), [Some(Served::Shard), Some(Served::Page), None]);
     assert_eq!(pair.fetches(), 1);
     assert!(!pair.state.needs_fetch(arrival) && pair.state.needs_fetch(Instant::now()));

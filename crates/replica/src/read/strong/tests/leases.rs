@@ -22,7 +22,7 @@ impl Pair {
     }
 
     fn at_once(&self, query: Lookup) -> Option<Served> {
-        self.state.strong_at_once(&query, Arrival::At(self.now())).as_ref().map(served)
+        self.strong_at_once(&query, Arrival::At(self.now())).as_ref().map(served)
     }
 }
 

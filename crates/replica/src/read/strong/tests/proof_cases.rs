@@ -56,8 +56,11 @@ fn r3_the_same_levels_suffice() {
         ahead.extend(shard.then(|| layout.shard("a")));
         let query = range.map_or(head("a"), |(from, limit)| scan("a", from, limit));
         let timestamp = |word| Some(Lsn::new(100 + u64::from(ahead.contains(&word))));
-        let current =
-            Levels::new(query.scope(), &layout, &log).check(&Position::new(Lsn::new(100)), timestamp);
+        let current = Levels::new(query.scope(), &layout).check(
+            &Position::new(Lsn::new(100)),
+            || log.bounds("a"),
+            timestamp,
+        );
         assert_eq!(current.is_ok(), expected, "{case}");
     }
 }

@@ -1,0 +1,207 @@
+//! A native connection, from its handshake to the thread that serves it.
+//!
+//! It starts on the listener thread, so that peers and operators wait for no client. An RO's connection then goes to
+//! replication. A client's moves to the session threads at its first request other than a status request or a control
+//! command, and stays there.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use headwater_protocol::frame::{
+    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
+};
+use headwater_protocol::replication::{Refusal, ToRo, send};
+use headwater_protocol::text::Name;
+use headwater_security::{Guard, Principal, Stream, Wire, into_wire, take};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+
+use crate::native::session::{Lane, Limits, Session};
+use crate::pace::Sliced;
+use crate::{ConnectionPermit, ConnectionPermits, Gate, Service, Stop};
+
+/// The timeout of the connection handshake, including TLS and authentication.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The permits for [`Lane::Reserved`], so that a node at `connections_max` can still take part in a promotion.
+const ADMIN_PERMITS: usize = 32;
+
+/// What a listener's connections have in common.
+pub(super) struct Acceptor<S> {
+    service: Arc<S>,
+    guard: Guard,
+    tls: Option<TlsAcceptor>,
+    permits: ConnectionPermits,
+    admin_permits: Arc<Semaphore>,
+    limits: Arc<Limits>,
+    sessions: Handle,
+    stop: Stop,
+}
+
+/// The connection, its protocol and its user.
+type Handshake = (Stream<TcpStream>, [u8; 8], Principal);
+
+impl<S: Service> Acceptor<S> {
+    pub(super) fn new(
+        service: Arc<S>,
+        limits: Limits,
+        permits: ConnectionPermits,
+        guard: Guard,
+        sessions: Handle,
+        stop: Stop,
+    ) -> Acceptor<S> {
+        Acceptor {
+            service,
+            tls: guard.certificate.as_ref().map(|certificate| certificate.acceptor(&[])),
+            guard,
+            permits,
+            admin_permits: Arc::new(Semaphore::new(ADMIN_PERMITS)),
+            limits: Arc::new(limits),
+            sessions,
+            stop,
+        }
+    }
+
+    /// Holds the connection's permit until its session has ended, on whichever thread.
+    pub(super) async fn receive(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        mut permit: ConnectionPermit,
+    ) -> io::Result<()> {
+        // Boxed, so that this future's memory is freed when the session moves to a session thread.
+        match Box::pin(self.serve_on_listener(stream, peer, &mut permit)).await? {
+            Some(moved) => moved.await?,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the session's task if it continues on a session thread.
+    async fn serve_on_listener(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: &mut ConnectionPermit,
+    ) -> io::Result<Option<JoinHandle<io::Result<()>>>> {
+        stream.set_nodelay(true)?;
+        let handshake = tokio::select! {
+            handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, peer, permit)) => handshake??,
+            () = self.stop.stopped() => None,
+        };
+        let Some((mut stream, protocol, principal)) = handshake else { return Ok(None) };
+        if protocol != CLIENT {
+            return self.attach(into_wire(stream)?, principal).map(|()| None);
+        }
+        let (memory, stop) = (&self.limits.memory, self.stop.clone());
+        let reserved = || (memory.reserved_account(), Lane::Reserved { since: Instant::now() });
+        let (account, lane) = match self.permits.is_shared(permit).then(|| memory.account()) {
+            Some(Ok(account)) => (account, Lane::Control),
+            Some(Err(_)) => {
+                let Ok(admin_permit) = self.admin_permits.clone().try_acquire_owned() else {
+                    self.permits.report_rejection(peer);
+                    return Ok(None);
+                };
+                *permit = admin_permit;
+                reserved()
+            }
+            None => reserved(),
+        };
+        let gate = Gate::new(Some(principal.into()), account).until_revoked(&self.guard);
+        let mut session = Session::new(gate, self.service.clone(), self.limits.clone());
+        session.run(&mut stream, lane, &stop).await?;
+        if !session.is_paused() {
+            return Ok(None);
+        }
+        if lane != Lane::Control {
+            self.permits.report_rejection(peer);
+            session.stop();
+            return session.run(&mut stream, lane, &stop).await.map(|()| None);
+        }
+        let moved = async move { session.run(&mut reregister(stream)?, Lane::Data, &stop).await };
+        Ok(Some(self.sessions.spawn(Sliced::new(moved))))
+    }
+
+    /// Passes a replication connection to the role, if its user may replicate.
+    fn attach(&self, mut stream: Wire, principal: Principal) -> io::Result<()> {
+        if let Some(users) = self.guard.users.as_ref().filter(|users| users.may_embed(&principal)) {
+            stream.set_access(users.track(&principal, true));
+        }
+        if principal.may_attach() {
+            self.service.attach(stream);
+        } else if stream.access().is_some() {
+            self.service.attach_restricted(stream, principal.name);
+        } else {
+            let message = format!(
+                "user {} may not replicate: an embedded replica needs the role replica, writer or admin, for all shards, \
+                 and an RO needs the cluster secret",
+                Name(&principal.name)
+            );
+            // This blocking write cannot stall the listener thread, because the message fits the socket's buffer.
+            send(
+                &mut stream,
+                &ToRo::Refused { refusal: Refusal::Invalid, message: message.clone(), rw: String::new() },
+            )?;
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+        }
+        Ok(())
+    }
+
+    /// Runs the connection handshake. Returns `None` if there is no permit for the client.
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: &mut ConnectionPermit,
+    ) -> io::Result<Option<Handshake>> {
+        let mut stream = take(stream, self.tls.as_ref()).await?;
+        let mut bytes = [0; OPENING_BYTES];
+        stream.read_exact(&mut bytes).await?;
+        let (protocol, theirs) = read_opening(&bytes);
+        if protocol != CLIENT && protocol != REPLICATION {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown protocol preamble"));
+        }
+        // Replicas may keep a reserved permit. A client must exchange it, so that clients cannot lock replicas out.
+        if protocol == CLIENT && !self.permits.is_shared(permit) {
+            let Some(other) = self.permits.take(&self.admin_permits) else {
+                self.permits.report_rejection(peer);
+                return Ok(None);
+            };
+            *permit = other;
+        }
+        // Send this node's preamble even if the versions do not match, so that the peer can report the mismatch.
+        let mut ours = opening_for(protocol, theirs);
+        let (flags, admitted) = self.guard.flags(&stream, peer, &bytes);
+        ours[FLAGS_AT] = flags;
+        stream.write_all(&ours).await?;
+        stream.flush().await?;
+        let refused = match VERSIONS.common(theirs) {
+            None => Some(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
+            Some(_) => admitted.err().map(str::to_owned),
+        };
+        if let Some(why) = refused {
+            stream.shutdown().await?;
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let principal = self.guard.authenticate(&mut stream).await?;
+        Ok(Some((stream, protocol, principal)))
+    }
+}
+
+/// Makes the current runtime drive the socket. Otherwise the listener thread would relay every request's wake-up.
+fn reregister(mut stream: Stream<TcpStream>) -> io::Result<Stream<TcpStream>> {
+    match stream {
+        Stream::Plain(socket) => return TcpStream::from_std(socket.into_std()?).map(Stream::Plain),
+        Stream::Encrypted(ref mut tls) => {
+            // A TLS stream cannot be rebuilt from its parts, so a duplicate replaces its socket.
+            let socket = tls.get_mut().0;
+            *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        }
+    }
+    Ok(stream)
+}

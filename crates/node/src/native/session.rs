@@ -1,0 +1,284 @@
+//! A client session: one task that serves many concurrent requests on one connection.
+//!
+//! One `select` loop reads, executes and responds, with a bounded send buffer. An RPC framework would hide
+//! the arrival time that strong reads need (R1), and would queue requests that W6 requires to be rejected.
+
+mod deferred;
+mod head_run;
+mod in_flight;
+mod input;
+mod lane;
+mod output;
+mod requests;
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{AbortHandle, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use headwater_protocol::limits::FRAME_BYTES_MAX;
+use headwater_security::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+use crate::memory::{BufferCharge, Memory, SocketMeter};
+use crate::request::gated::Gated;
+use crate::{Gate, Handled, Service, Stop, pace};
+use deferred::Deferred;
+use in_flight::InFlight;
+use input::Input;
+pub(crate) use lane::Lane;
+use output::Output;
+use requests::{Pending, Started};
+
+/// The limit on one connection's requests in flight, excluding watches. Further requests stay in the socket.
+const IN_FLIGHT_MAX: usize = 4096;
+/// How long a client may read nothing of its responses, or send nothing of a large request.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// At shutdown, a session rejects requests until none has arrived for this long. Closing the connection over unread
+/// requests would leave their outcomes unknown, and could discard responses in transit.
+const QUIET: Duration = Duration::from_millis(50);
+/// The shutdown grace period, from the last response to a request in flight.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
+/// The lowest limit on a request's size, whatever `entry_bytes_max` is. A control command with a member list must fit.
+const REQUEST_BYTES_MIN: usize = 64 << 10;
+
+/// What a session needs to know of its node.
+pub(crate) struct Limits {
+    pub(crate) frame_bytes_max: usize,
+    pub(crate) deadline: Duration,
+    pub(crate) memory: Memory,
+}
+
+impl Limits {
+    /// The role enforces `entry_bytes_max`. Here it bounds the frames that are buffered.
+    pub(crate) fn new(entry_bytes_max: usize, deadline: Duration) -> Limits {
+        let frame_bytes_max = (entry_bytes_max.max(REQUEST_BYTES_MIN) + 4096).min(FRAME_BYTES_MAX);
+        Limits { frame_bytes_max, deadline, memory: Memory::default() }
+    }
+
+    fn deadline(&self, arrival: Instant, deadline_ms: u32) -> Instant {
+        arrival + if deadline_ms == 0 { self.deadline } else { Duration::from_millis(deadline_ms.into()) }
+    }
+}
+
+pub(crate) struct Session<S> {
+    lane: Lane,
+    gate: Gate,
+    service: Gated<S>,
+    limits: Arc<Limits>,
+    input: Input,
+    output: Output,
+    /// Requests that await a reply. Invariant: it has one [`Pending::Watch`] for each entry of `watches`.
+    pending: InFlight<Pending>,
+    deferred: Deferred,
+    watches: HashMap<u64, AbortHandle>,
+    /// At most one [`Handled::Preparing`] request; later ones wait for it. It has its own task, so that it makes
+    /// progress, and releases its locks, while the session awaits something else.
+    preparing: JoinSet<(Started, Handled)>,
+    /// The memory of `pending`, which `pending_charge` covers unless it is small.
+    pending_bytes: usize,
+    pending_charge: BufferCharge,
+    /// The requests in flight are at their limit and make no progress. Further ones are read and rejected, so that
+    /// the session notices when its client leaves.
+    is_shedding: bool,
+    /// The node is stopping, so further requests are rejected.
+    stopping: bool,
+}
+
+impl<S: Service> Session<S> {
+    pub(crate) fn new(gate: Gate, service: Arc<S>, limits: Arc<Limits>) -> Session<S> {
+        let account = gate.account();
+        Session {
+            lane: Lane::Data,
+            service: Gated::new(service),
+            limits,
+            input: Input::new(account),
+            output: Output::new(account),
+            pending: InFlight::default(),
+            deferred: Deferred::default(),
+            watches: HashMap::new(),
+            preparing: JoinSet::new(),
+            pending_bytes: 0,
+            pending_charge: account.charge(),
+            gate,
+            is_shedding: false,
+            stopping: false,
+        }
+    }
+
+    /// Serves the client until it leaves or misbehaves, the node stops, or the session [pauses](Session::is_paused).
+    pub(crate) async fn run(
+        &mut self,
+        stream: &mut Stream<TcpStream>,
+        lane: Lane,
+        stop: &Stop,
+    ) -> io::Result<()> {
+        self.lane = lane;
+        match stream {
+            Stream::Plain(stream) => {
+                let mut meter = SocketMeter::new(stream, false, self.gate.account());
+                let (reader, writer) = stream.split();
+                self.serve(reader, writer, Some(&mut meter), false, stop.clone()).await
+            }
+            Stream::Encrypted(stream) => {
+                let mut meter = SocketMeter::new(stream.get_ref().0, true, self.gate.account());
+                let (reader, writer) = tokio::io::split(stream);
+                self.serve(reader, writer, Some(&mut meter), true, stop.clone()).await
+            }
+        }
+    }
+
+    /// Whether the next request belongs to another lane. [`Session::run`] resumes with it.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.input.has_put_back()
+    }
+
+    /// `buffers` means that the writer, such as a TLS stream, may hold data until it is flushed.
+    async fn serve(
+        &mut self,
+        mut reader: impl AsyncRead + Unpin,
+        mut writer: impl AsyncWrite + Unpin,
+        mut meter: Option<&mut SocketMeter>,
+        buffers: bool,
+        stop: Stop,
+    ) -> io::Result<()> {
+        // A session that resumes may have unflushed responses, or be stopping already.
+        let mut needs_flush = buffers;
+        let mut stall_max = if self.stopping { SHUTDOWN_GRACE } else { STALL_MAX };
+        let mut stall_at = Instant::now() + stall_max;
+        let (mut quiet_at, mut close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
+        let mut was_busy = false;
+        let account = self.gate.account().clone();
+        // `FuturesUnordered` polls a signal only after a wake-up, instead of in every iteration.
+        let mut stopped = FuturesUnordered::from_iter([
+            stop.stopped().left_future(),
+            account.closed().map(drop).right_future(),
+        ]);
+
+        loop {
+            let taken = self.take().await;
+            // `settle` must not block on a WAL flush while a response is waiting to be sent.
+            let unsent = !self.output.is_empty() || needs_flush;
+            // Only the data lane executes writes. The others run on the listener thread, which must not flush (C2).
+            if self.lane == Lane::Data {
+                self.service.settle(self.pending.len() <= 1 && !unsent);
+            }
+            let has_more = taken?;
+            if self.is_paused() {
+                return Ok(());
+            }
+            let holds_memory = self.input.is_large() || self.output.is_large() || self.in_flight() > 1;
+            if has_more || holds_memory {
+                pace().await;
+            }
+            // The grace period restarts while requests are in flight, and once more after the last one has ended, so
+            // that its response can still be sent.
+            if self.stopping && (std::mem::replace(&mut was_busy, !self.is_idle()) || was_busy) {
+                close_at = Instant::now() + SHUTDOWN_GRACE;
+            } else if self.stopping && Instant::now() >= close_at {
+                // Checked here, because a client can keep the socket ready forever.
+                return Err(timed_out("the shutdown grace period expired"));
+            }
+            let (room, takes) = (self.output.has_room(), self.takes_requests());
+            let (is_partial, arrival) = (self.input.is_large(), self.input.arrival());
+            // Do not evict a session while it prepares a request: the node causes that delay, not the client.
+            let is_evictable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
+            let is_served = self.is_idle() && !unsent;
+            let has_backlog = meter.as_ref().is_some_and(|meter| meter.has_backlog());
+            tokio::select! {
+                biased;
+                // First, because the other branches may always be ready.
+                () = unless_expired(stopped.next(), self.lane.expiry(arrival)), if !self.stopping => {
+                    self.stop();
+                    (quiet_at, close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
+                    (stall_max, stall_at) = (SHUTDOWN_GRACE, stall_at.min(close_at));
+                }
+                written = self.output.write_some(&mut writer), if unsent => {
+                    let written = written?;
+                    needs_flush = written > 0 && buffers;
+                    if let Some(meter) = &mut meter {
+                        meter.wrote(written);
+                    }
+                    let now = Instant::now();
+                    (quiet_at, stall_at) = (now + QUIET, now + stall_max);
+                    continue;
+                }
+                () = self.deferred.fetched(), if self.deferred.is_waiting() => {}
+                // At shutdown, ignore the output limit: reads and watches are cancelled, and other replies are small.
+                Some(done) = self.pending.next(), if room || self.stopping => self.finish_ready(done).await,
+                Some(prepared) = self.preparing.join_next(), if !self.preparing.is_empty() => {
+                    let (started, handled) = prepared?;
+                    self.track(started, handled).await;
+                }
+                () = std::future::ready(()), if has_more => {}
+                read = self.input.read_some(&mut reader), if takes => {
+                    if read? == 0 {
+                        return Ok(());
+                    }
+                    quiet_at = self.input.arrival() + QUIET;
+                }
+                () = until(arrival + STALL_MAX), if is_partial && takes => {
+                    return Err(timed_out("the client stalled within a large request"));
+                }
+                // Shed load if the session is still saturated when requests with the default deadline have expired.
+                () = async { until(Instant::now() + self.limits.deadline + QUIET).await }, if room && !takes && self.is_saturated() => {
+                    self.is_shedding = true;
+                }
+                () = until(quiet_at), if self.stopping && is_served => return writer.shutdown().await,
+                () = until(stall_at), if unsent => {
+                    return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
+                }
+                Some(error) = async { Some(meter.as_mut()?.stalled().await) }, if has_backlog => return Err(error),
+                error = self.gate.account().evicted(unsent), if is_evictable => {
+                    if !self.handle_eviction(&error) {
+                        let _ = self.output.write_some(&mut writer).now_or_never();
+                        return Err(io::Error::other(error));
+                    }
+                }
+            }
+            if !unsent {
+                stall_at = Instant::now() + stall_max;
+            }
+        }
+    }
+
+    fn in_flight(&self) -> usize {
+        self.pending.len() + self.deferred.len()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.in_flight() == 0 && self.preparing.is_empty()
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.in_flight() - self.watches.len() >= IN_FLIGHT_MAX
+    }
+
+    fn takes_requests(&self) -> bool {
+        self.output.has_room() && self.preparing.is_empty() && (self.is_shedding || !self.is_saturated())
+    }
+}
+
+/// Like `sleep_until`, but it costs nothing unless it is polled.
+async fn until(at: Instant) {
+    tokio::time::sleep_until(at.into()).await;
+}
+
+/// Waits for `event`, but not past `expiry`.
+async fn unless_expired(event: impl Future, expiry: Option<Instant>) {
+    match expiry {
+        None => drop(event.await),
+        Some(at) => drop(tokio::time::timeout_at(at.into(), event).await),
+    }
+}
+
+fn timed_out(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, why)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,90 @@
+//! What a role knows of a request's sender, and how it returns the reply.
+
+use std::time::Instant;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{BoxStream, StreamExt};
+use headwater_protocol::Error;
+use tracing::{Instrument, Span};
+
+use crate::Reply;
+use crate::memory::Account;
+
+/// When a request arrived, and from which connection.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Origin<'a> {
+    /// Read from the clock after the request's last byte had arrived (R1).
+    pub arrival: Instant,
+    /// When the client stops waiting.
+    pub deadline: Instant,
+    /// The connection's memory.
+    pub account: &'a Account,
+    /// Whether this read caused the fetch of [`Service::prefetch`](crate::Service::prefetch).
+    pub has_fetched: bool,
+}
+
+impl<'a> Origin<'a> {
+    /// An origin with these fields.
+    pub fn new(arrival: Instant, deadline: Instant, account: &'a Account) -> Origin<'a> {
+        Origin { arrival, deadline, account, has_fetched: false }
+    }
+}
+
+/// When and how a request gets its reply.
+#[non_exhaustive]
+pub enum Handled {
+    /// An immediate reply.
+    Now(Reply),
+    /// A reply that arrives by the request's deadline.
+    Later(BoxFuture<'static, Reply>),
+    /// A stream of replies, for a watch.
+    Stream(BoxStream<'static, Reply>),
+    /// Long work that must end before the connection's next request starts, so that writes keep their order.
+    Preparing(BoxFuture<'static, Handled>),
+}
+
+impl Handled {
+    /// The reply to a request that a role does not implement.
+    pub fn unsupported() -> Handled {
+        unsupported().into()
+    }
+
+    /// Waits for the reply; for a stream, the first one.
+    pub async fn reply(self) -> Reply {
+        match self.prepared().await {
+            Handled::Now(reply) => reply,
+            Handled::Later(reply) => reply.await,
+            Handled::Stream(mut replies) => replies.next().await.unwrap_or(Reply::WatchEnded),
+            Handled::Preparing(_) => unreachable!("it is prepared"),
+        }
+    }
+
+    /// Waits until the request is no longer [`Handled::Preparing`].
+    pub(crate) async fn prepared(mut self) -> Handled {
+        while let Handled::Preparing(prepared) = self {
+            self = prepared.await;
+        }
+        self
+    }
+
+    pub(super) fn within(self, span: Span) -> Handled {
+        match self {
+            Handled::Later(reply) => Handled::Later(reply.instrument(span).boxed()),
+            Handled::Preparing(prepared) => Handled::Preparing(
+                prepared.instrument(span.clone()).map(|handled| handled.within(span)).boxed(),
+            ),
+            handled => handled,
+        }
+    }
+}
+
+impl From<Error> for Handled {
+    fn from(error: Error) -> Handled {
+        Handled::Now(Reply::Error(error))
+    }
+}
+
+pub(crate) fn unsupported() -> Error {
+    Error::InvalidArgument("this node does not support the request".into())
+}
