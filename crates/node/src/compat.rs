@@ -4,6 +4,7 @@
 pub(crate) mod calls;
 mod lookups;
 mod messages;
+pub(crate) mod planned;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

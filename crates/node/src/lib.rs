@@ -46,7 +46,6 @@ mod compat;
 pub use counters::{Counters, Timer};
 pub use endpoint::{Admission, Endpoint, Endpoints, Refusal, accept, accept_or_refuse};
 pub use fault::{EXIT_DISK_FAILED, EXIT_FAULT, exit_on_panic};
-pub use headwater_shard_log::query::PlannedScan;
 pub use health::HealthProbe;
 pub use histogram::Histogram;
 pub use host::Host;
@@ -72,6 +71,7 @@ pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
 pub use stop::Stop;
 pub use stop::terminated;
 
+pub use compat::planned::PlannedScan;
 #[allow(deprecated)]
 pub use compat::{
     Answer, AnswerV2, Call, Door, Doors, Next, Place, Places, Query, SnapshotQuery, unsupported, watch,

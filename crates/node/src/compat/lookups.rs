@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use headwater_protocol::{Lsn, Served};
 use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
 
+use super::planned::PlannedScan;
 use crate::request::read::Attempt;
 use crate::{Found, Handled, Lookup, Origin, Read, Reply};
 
@@ -21,7 +22,7 @@ impl Query for Lookup {
         let reply = match found {
             Found::Reply(reply) => reply,
             Found::Passed(reflects) => Reply::Passed(reflects),
-            Found::Planned(scan) => Reply::Planned(scan),
+            Found::Planned(scan) => Reply::Planned(PlannedScan(*scan).into()),
         };
         (reply, bounds)
     }
@@ -38,7 +39,7 @@ impl Read {
     ) -> Handled {
         let found = |reply| match reply {
             Reply::Passed(reflects) => Found::Passed(reflects),
-            Reply::Planned(scan) => Found::Planned(scan),
+            Reply::Planned(scan) => Found::Planned(scan.0.into()),
             reply => Found::Reply(reply),
         };
         self.serve_with(&log.clone().into(), origin, |lookup| match serve(lookup) {

@@ -135,8 +135,8 @@ impl Gate {
     #[inline]
     fn charge(&self, operation: &Operation) -> Result<Option<BufferCharge>, Error> {
         let bytes = decoded_bytes(operation);
-        // A SQL transaction is charged for its commit in advance, so that `COMMIT` needs no further memory.
-        if bytes <= UNCHARGED_BYTES || self.is_sql && matches!(operation, Operation::Write(..)) {
+        // A SQL transaction is charged for its names and writes in advance, so that `COMMIT` needs no further memory.
+        if bytes <= UNCHARGED_BYTES || self.is_sql {
             return Ok(None);
         }
         let mut charge = self.account.charge();

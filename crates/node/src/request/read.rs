@@ -41,7 +41,7 @@ pub trait ReadSource: Send + Sync + 'static {
         origin: Origin<'_>,
     ) -> Option<Found>;
 
-    /// Serves or refuses a lookup by `deadline`.
+    /// Serves or refuses a lookup. Only a long commit can delay that beyond `deadline`.
     fn serve_later(
         self: Arc<Self>,
         query: LookupQuery,

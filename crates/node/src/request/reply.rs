@@ -6,7 +6,9 @@ use headwater_protocol::feed::{FeedBatch, FeedGap};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Entry, Error, Lsn, PackedMeta, Seqno, ShardInfo, ShardName};
-use headwater_shard_log::query::{PlannedScan, Scanned};
+use headwater_shard_log::query::Scanned;
+
+use crate::PlannedScan;
 
 /// The result of an [`Operation`](crate::Operation). A watch has many.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -168,6 +168,8 @@ impl<S: Service> Session<S> {
         };
         let admitted = match self.gate.check(operation) {
             Ok(Checked::Admitted(admitted)) => Ok(admitted),
+            // C2: a stopping session may be on the listener thread.
+            Ok(Checked::Validating(_)) if self.stopping => Err(self.lane.closing_error()),
             Ok(Checked::Validating(admitted)) => {
                 self.service.settle(false);
                 admitted.await
