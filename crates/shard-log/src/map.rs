@@ -21,6 +21,7 @@ pub(crate) struct Map {
 
 impl Map {
     /// The shard of that name, whose hash is `hash`.
+    #[inline]
     pub(crate) fn get(&self, hash: u64, name: &str) -> Option<&Shard> {
         self.place(hash, name).map(|place| &self.shards[place].1)
     }

@@ -132,7 +132,7 @@ impl Gate {
         })))
     }
 
-    #[inline]
+    #[inline(always)]
     fn charge(&self, operation: &Operation) -> Result<Option<BufferCharge>, Error> {
         let bytes = decoded_bytes(operation);
         // A SQL transaction is charged for its names and writes in advance, so that `COMMIT` needs no further memory.

@@ -37,7 +37,10 @@ impl<S: Service> Gated<S> {
             Kind::Write => debug_span!(target: LOG_TARGET, "write"),
             Kind::Watch | Kind::Control => Span::none(),
         };
-        let mut handled = span.in_scope(|| self.0.handle(operation, origin));
+        let mut handled = {
+            let _entered = span.enter();
+            self.0.handle(operation, origin)
+        };
         if let Some(charge) = charge {
             handled = holding(charge, kind, handled);
         }

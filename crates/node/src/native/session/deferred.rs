@@ -77,9 +77,10 @@ impl Deferred {
         at: Instant,
         (service, limits, gate): (&Gated<impl Service>, &Limits, &Gate),
     ) -> Option<usize> {
+        let user = gate.user();
         // A forbidden read gets its error without a wait.
         let may_wait =
-            |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && gate.may_read(read.name);
+            |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && user.can_access(read.name);
         let mut reads = PeekedRead::all(requests).take_while(may_wait).take(limit);
         // A traced read waits alone, so that its span covers its fetch.
         let first = reads

@@ -166,19 +166,25 @@ impl<S: Service> Session<S> {
             }
             Err(malformed) => return Err(malformed_frame(&malformed)),
         };
-        let admitted = match self.gate.check(operation) {
-            Ok(Checked::Admitted(admitted)) => Ok(admitted),
-            // C2: a stopping session may be on the listener thread.
-            Ok(Checked::Validating(_)) if self.stopping => Err(self.lane.closing_error()),
-            Ok(Checked::Validating(admitted)) => {
-                self.service.settle(false);
-                admitted.await
-            }
-            Err(error) => Err(error),
+        let admitted = 'admitted: {
+            let error = match self.gate.check(operation) {
+                Ok(Checked::Admitted(admitted)) => break 'admitted admitted,
+                // C2: a stopping session may be on the listener thread.
+                Ok(Checked::Validating(_)) if self.stopping => self.lane.closing_error(),
+                Ok(Checked::Validating(validated)) => {
+                    self.service.settle(false);
+                    match validated.await {
+                        Ok(admitted) => break 'admitted admitted,
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            self.reject(id, error);
+            return Ok(());
         };
-        match admitted.and_then(|admitted| Ok((self.reserve(id, arrival, &admitted, frame_bytes)?, admitted)))
-        {
-            Ok((started, admitted)) => {
+        match self.reserve(id, arrival, &admitted, frame_bytes) {
+            Ok(started) => {
                 let deadline = self.limits.deadline(arrival, deadline_ms);
                 let origin = Origin { arrival, deadline, account: self.gate.account(), has_fetched };
                 self.track(started, self.service.start(admitted, origin)).await;

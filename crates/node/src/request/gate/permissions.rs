@@ -44,7 +44,7 @@ impl Permissions<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn shard(self, role: Role, name: &str) -> Result<(), Error> {
         match self.is_sql {
             false => self.user.require(role, name),
