@@ -66,7 +66,7 @@ fn run_briefly(args: &[&str]) -> Value {
 
 #[test]
 fn chaos_loses_nothing_and_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "19"]);
+    let report = run_chaos(&["--seconds", "20"]);
     assert_eq!(
         (&report["etcd"], &report["tls"], &report["elections"]),
         (&false.into(), &false.into(), &0.into())
@@ -77,7 +77,7 @@ fn chaos_loses_nothing_and_shows_nothing_stale() {
 
 #[test]
 fn chaos_with_read_leases_shows_nothing_stale() {
-    let report = run_chaos(&["--seconds", "14", "--read-lease", "on"]);
+    let report = run_chaos(&["--seconds", "15", "--read-lease", "on"]);
     assert_eq!(report["read_lease"], true);
     assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
 }
