@@ -132,15 +132,18 @@ impl LogCopy {
         let run = move || {
             while let Some(chunks) = thread_shared.take(BATCH_WINDOW) {
                 let began = Instant::now();
+                // Invariant: every file operation of this loop is timed, because a disk can hang in any of them.
                 writer.dir.health().begin_write(began);
                 if let Some(marker) = &marker {
                     marker.set(writer.end);
                 }
                 let written = chunks.iter().try_for_each(|chunk| writer.write(chunk));
-                let flushed = written.and_then(|()| writer.files.sync());
+                let flushed = written
+                    .and_then(|()| writer.files.sync())
+                    .map(|()| flush_marker.advance(writer.end, began));
                 writer.dir.health().end_write();
                 match flushed {
-                    Ok(()) => flush_marker.advance(writer.end, began),
+                    Ok(()) => {}
                     Err(error) if error.is_out_of_resources() && (writer.should_abort)() => {
                         return tracing::warn!(%error, end = %writer.end, "stopped with a full disk; the WAL lacks received records");
                     }

@@ -21,6 +21,9 @@ const LATENCY_VALID: Duration = Duration::from_secs(10);
 /// The timing of WAL writes, each with its flush.
 #[derive(Debug, Default)]
 struct Writes {
+    /// How many are in progress. The creation of a segment can overlap an inline flush.
+    pending: u32,
+    /// Since when a write is pending and none has ended.
     busy_since: Option<Instant>,
     /// Set if the latest write was slow.
     slow: Option<SlowWrites>,
@@ -37,8 +40,15 @@ struct SlowWrites {
 }
 
 impl Writes {
+    fn begin(&mut self, now: Instant) {
+        self.pending += 1;
+        self.busy_since.get_or_insert(now);
+    }
+
     fn end(&mut self, now: Instant) {
-        let Some(began) = self.busy_since.take() else { return };
+        let Some(began) = self.busy_since else { return };
+        self.pending -= 1;
+        self.busy_since = (self.pending > 0).then_some(now);
         let (took, count) = (now - began, self.slow.map_or(0, |slow| slow.count).saturating_add(1));
         (self.latest, self.latest_ended) = ([self.latest[1], took], Some(now));
         self.slow = (took > SLOW_WRITE).then_some(SlowWrites { count, latest_took: took, latest_ended: now });
@@ -120,14 +130,17 @@ impl DiskHealth {
         }
     }
 
-    /// Starts timing a WAL write. If two overlap, the end of either shows that the disk responds.
+    /// Starts timing a WAL write. If two overlap, the end of either shows that the disk responds, and
+    /// the other is timed from then.
     pub(crate) fn begin_write(&self, now: Instant) {
-        self.writes.lock().busy_since.get_or_insert(now);
+        self.writes.lock().begin(now);
     }
 
     /// Discards the time that the write in progress has taken so far.
     pub(crate) fn restart_write(&self) {
-        self.writes.lock().busy_since = Some(Instant::now());
+        if let Some(since) = &mut self.writes.lock().busy_since {
+            *since = Instant::now();
+        }
     }
 
     pub(crate) fn end_write(&self) {
@@ -140,6 +153,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_write_is_still_timed_after_an_overlapping_one_ends() {
+        let (mut writes, now) = (Writes::default(), Instant::now());
+        writes.begin(now);
+        writes.begin(now);
+        writes.end(now + SLOW_WRITE);
+        assert_eq!(writes.busy_since, Some(now + SLOW_WRITE));
+        writes.end(now + SLOW_WRITE);
+        assert_eq!(writes.busy_since, None);
+    }
+
+    #[test]
     fn only_recent_consecutive_slow_writes_make_a_slow_disk() {
         let (mut writes, mut now) = (Writes::default(), Instant::now());
         for (took_ms, is_slow) in [(9000, false), (5, false), (1600, false), (1600, true), (1000, false)]
@@ -147,7 +171,7 @@ mod tests {
             .chain([(1100, false), (1200, true)])
         {
             let took = Duration::from_millis(took_ms);
-            writes.busy_since = Some(now);
+            writes.begin(now);
             now += took;
             writes.end(now);
             assert_eq!(writes.slowness(now), is_slow.then_some(took));

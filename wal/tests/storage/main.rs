@@ -11,6 +11,7 @@ mod support;
 mod checkpoint;
 mod compat;
 mod corruption;
+mod health;
 mod in_place;
 mod ranges;
 mod read_ahead;
