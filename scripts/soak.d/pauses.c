@@ -60,6 +60,7 @@ static void pause_sometimes(uint64_t odds) {
     }
 
 PAUSE_AFTER(2, int, rename, (const char *from, const char *to), (from, to))
+PAUSE_AFTER(2, int, fsync, (int file), (file))
 PAUSE_AFTER(16, ssize_t, write, (int file, const void *data, size_t bytes), (file, data, bytes))
 PAUSE_AFTER(16, ssize_t, writev, (int file, const void *parts, int count), (file, parts, count))
 PAUSE_AFTER(16, ssize_t, send, (int file, const void *data, size_t bytes, int flags), (file, data, bytes, flags))

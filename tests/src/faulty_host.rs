@@ -25,8 +25,9 @@ impl FaultyHost {
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
         fs::write(&words, [0; 56]).expect("a file can be written");
-        let variables =
-            [("LD_PRELOAD", library.display().to_string()), ("FAULTS", words.display().to_string())];
+        // Keeps the library of `scripts/soak --pauses`.
+        let preloaded = format!("{} {}", library.display(), std::env::var("LD_PRELOAD").unwrap_or_default());
+        let variables = [("LD_PRELOAD", preloaded), ("FAULTS", words.display().to_string())];
         for (name, value) in &variables {
             node.set_variable(name, value);
         }
