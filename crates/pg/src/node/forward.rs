@@ -62,13 +62,13 @@ impl Node {
     pub(super) async fn forward(
         &mut self,
         forwarder: &Forwarder,
-        commit: Commit,
+        mut commit: Commit,
         mode: Option<CommitMode>,
     ) -> Result<Reply, SqlError> {
         let deadline = self.deadline(Instant::now());
         loop {
             let target = self.target(forwarder, deadline).await?;
-            let write = self.admit(commit.clone(), mode).await?;
+            let write = self.admit(copy_within_charge(&mut commit), mode).await?;
             // Checked last, so that the target is that of the same log.
             self.forwarding.history.check(self)?;
             let reply = match target.upstream {
@@ -92,6 +92,14 @@ impl Node {
     }
 }
 
+/// C4: a transaction is charged two slots for each condition and operation. The copy takes the place of the lists' spare
+/// capacity, and shares their shard names and data.
+fn copy_within_charge(commit: &mut Commit) -> Commit {
+    commit.conditions.shrink_to_fit();
+    commit.operations.shrink_to_fit();
+    commit.clone()
+}
+
 fn failure(error: ClientError) -> SqlError {
     match error {
         ClientError::Refused(error) => error.into(),
@@ -100,5 +108,28 @@ fn failure(error: ClientError) -> SqlError {
         ClientError::InvalidArgument(why) => Error::InvalidArgument(why).into(),
         _ => SqlError::new(sqlstate::RETRY, format!("cannot forward the write to the primary (RW): {error}"))
             .hint("Nothing was written. Retry the transaction."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::ShardName;
+    use headwater_protocol::commit::{Condition, Operation};
+
+    use super::*;
+
+    #[test]
+    fn c4_a_commit_and_its_copy_take_two_slots_per_item() {
+        // The lists have just doubled.
+        const ITEMS: usize = 1025;
+        let (mut commit, shard) = (Commit::new(), ShardName::new("s").unwrap());
+        for _ in 0..ITEMS {
+            commit.conditions.push(Condition::Head { shard: shard.clone(), expected: None });
+            commit.operations.push(Operation::Delete { shard: shard.clone() });
+        }
+        let copy = copy_within_charge(&mut commit);
+        assert_eq!(copy, commit);
+        assert_eq!(commit.conditions.capacity() + copy.conditions.capacity(), 2 * ITEMS);
+        assert_eq!(commit.operations.capacity() + copy.operations.capacity(), 2 * ITEMS);
     }
 }

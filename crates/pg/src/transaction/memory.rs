@@ -11,7 +11,8 @@ use crate::catalog::Change;
 use crate::cost::ALLOCATION_BYTES;
 use crate::error::SqlError;
 
-// Lists grow by doubling and the nodes of maps are about half full, so each slot counts twice.
+// Lists grow by doubling and the nodes of maps are about half full, so each slot counts twice. A commit that is
+// forwarded uses its second slots for a copy.
 
 /// A write, besides its slot in the undo log: the allocations of its name and data, and its operation in the commit.
 const EDIT_BYTES: usize = 4 * ALLOCATION_BYTES + 2 * size_of::<Operation>();
