@@ -122,3 +122,47 @@ fn timeout_reason(state: &State) -> String {
         Some(_) => "timed out waiting for replication".into(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use headwater_node::{Lookup, Stop, Timer};
+    use headwater_protocol::{Seqno, ShardName};
+    use headwater_replica::SeedAddresses;
+    use headwater_shard_log::{Step, StepKind};
+
+    use super::*;
+    use crate::InitialState;
+
+    #[test]
+    fn r7_a_weak_read_waits_for_the_consistency_point_if_it_could_see_two_lsns() {
+        let (point, shard) = (Lsn::new(800), ShardName::new("s").unwrap());
+        let initial = InitialState { whole: point, ..InitialState::empty(None, None) };
+        let seeds = SeedAddresses::new(Vec::new(), Default::default(), Default::default());
+        let state = State::new(
+            String::new(),
+            Timer::start(),
+            &initial,
+            None,
+            seeds,
+            Default::default(),
+            Stop::default(),
+        );
+        let lookups = [Lookup::Head(shard.clone()), Lookup::NamesBarrier, Lookup::Barrier(None)];
+        let assert_awaited = |expected: [Option<Lsn>; 3]| {
+            for level in [Consistency::Eventual, Consistency::AtLeast(Lsn::ZERO)] {
+                let awaited = |lookup| match need(&state, &LookupQuery::from(lookup), level, Instant::now()) {
+                    Need::Nothing => None,
+                    Need::Applied(lsn) => Some(lsn),
+                    Need::Timestamps(_) => panic!("a weak read fetches timestamps"),
+                };
+                assert_eq!(lookups.clone().map(awaited), expected, "{level:?}");
+            }
+        };
+        assert_awaited([None, None, Some(point)]);
+        let step = Step::adding(StepKind::Append, shard, Seqno::ZERO, "data".into());
+        state.log.record(Lsn::new(80), None).commit(vec![step]).unwrap();
+        assert_awaited([Some(point); 3]);
+        state.positions.applied.advance(point);
+        assert_awaited([None; 3]);
+    }
+}

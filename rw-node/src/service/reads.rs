@@ -103,3 +103,6 @@ impl Rw {
         Error::ReplicaBehind { applied: self.committer.visible().get(), why }
     }
 }
+
+#[cfg(test)]
+mod tests;

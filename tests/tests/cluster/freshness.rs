@@ -178,6 +178,24 @@ async fn a_read_waits_for_a_truncate_that_changes_its_result() {
     assert_eq!(scan.entries.len(), 3);
 }
 
+/// A truncate changes a tail without touching the head's page.
+#[tokio::test(flavor = "multi_thread")]
+async fn r3_a_tail_waits_for_every_change_of_its_shard_and_for_no_other() {
+    let deaf = Deaf::new(&[]).await;
+    let tail = async |name, deadline| {
+        let tail = deaf.ro.tail(&shard(name), 10, Consistency::Strong, deadline).await?;
+        Ok((tail.entries.len(), tail.reflects.served))
+    };
+    deaf.write("busy", 5).await;
+    assert_rejected_as_behind(tail("busy", SOON)).await;
+    assert_eq!(tail("still", AMPLE).await.unwrap(), (6, Served::Shard));
+    deaf.rw.truncate(&shard("still"), Seqno::new(3).unwrap(), PATIENCE).await.unwrap();
+    assert_rejected_as_behind(tail("still", SOON)).await;
+    deaf.proxy.set(Mode::Open);
+    assert_eq!(tail("busy", PATIENCE).await.unwrap().0, 7);
+    assert_eq!(tail("still", PATIENCE).await.unwrap().0, 3);
+}
+
 /// R4: a collision costs waiting, nothing else.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_one_slot_everything_waits_and_nothing_is_stale() {
