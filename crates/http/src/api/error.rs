@@ -124,9 +124,13 @@ impl ApiError {
         Error::Unknown("the write had an unexpected result".into()).into()
     }
 
-    /// P3: a proxy may have resent a write that has a key, and a node that is unavailable cannot look the key up.
+    /// P3: a proxy may have resent a write that has a key, and another copy need not meet the same transient error.
     pub(crate) fn of_request(self, has_key: bool) -> ApiError {
-        self.with(|error| error.outcome_unknown |= has_key && error.retryable)
+        let is_transient = matches!(
+            self.status(),
+            StatusCode::REQUEST_TIMEOUT | StatusCode::SERVICE_UNAVAILABLE | StatusCode::INSUFFICIENT_STORAGE
+        );
+        self.with(|error| error.outcome_unknown |= has_key && is_transient)
     }
 
     /// Adds the LSN that the error reflects.
@@ -209,5 +213,27 @@ impl IntoResponse for ApiError {
             _ => self.error.allow.as_deref().map(|methods| (ALLOW, methods)),
         };
         (self.status(), header.map(|header| [header]), response(JSON, self.json() + "\n")).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p3_a_transient_error_does_not_report_a_write_with_a_key_as_failed() {
+        for has_key in [false, true] {
+            for (error, is_transient) in [
+                (ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", "the body stalled"), true),
+                (Error::memory_quota("the body does not fit").into(), true),
+                (Error::DiskFull.into(), true),
+                (Error::Stopping.into(), true),
+                (ApiError::mismatch(None, None, false, Lsn::ZERO), false),
+                (ApiError::invalid("no shard"), false),
+            ] {
+                let error = error.of_request(has_key);
+                assert_eq!(error.error.outcome_unknown, has_key && is_transient, "{}", error.json());
+            }
+        }
     }
 }

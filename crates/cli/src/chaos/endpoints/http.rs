@@ -120,7 +120,7 @@ impl Client {
         parse(status, &body).ok_or_else(|| {
             let why = format!("{status} {}", String::from_utf8_lossy(&text).trim());
             match (status, body["error"]["outcome_unknown"].as_bool()) {
-                (503 | 504, Some(true)) => self.listener.unknown(why),
+                (408 | 503 | 504 | 507, Some(true)) => self.listener.unknown(why),
                 (408 | 503 | 507, Some(false)) => self.listener.refused(why),
                 _ => self.listener.unexpected(why),
             }
