@@ -56,8 +56,10 @@ impl Memory {
         small.retain(|(_, billed, account)| {
             Use::of(*billed) == Use::Small && account.close_reason.get().is_none()
         });
-        small.sort_by_key(|(_, billed, _)| Reverse(*billed));
         let (mut fixed, mut billed) = small.iter().fold((0, 0), |sums, own| (sums.0 + own.0, sums.1 + own.1));
+        // If only the fixed costs are too high, a request in progress is no reason to close its connection first.
+        let counts_requests = billed > ledger.limit(Use::Small);
+        small.sort_by_key(|(fixed, billed, _)| Reverse(if counts_requests { *billed } else { *fixed }));
         let mut connections = 0;
         while ledger.exceeds_limits(fixed, billed) {
             let (own_fixed, own_billed, account) = &small[connections];

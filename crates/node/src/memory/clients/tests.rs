@@ -113,12 +113,22 @@ fn connections_leave_room_for_one_large_request() {
 fn data_closes_the_largest_and_newest_small_connections_once() {
     let memory = memory(8 * MIB, 8 * MIB);
     let (largest, _charge) = holding(&memory, 200 << 10);
-    let others = Vec::from_iter((0..300).map(|_| memory.account().unwrap()));
+    let others = Vec::from_iter((0..360).map(|_| memory.account().unwrap()));
     for stored in [8 * MIB, 12 * MIB] {
         memory.observe(stored);
         assert!(largest.closed().now_or_never().is_some());
         assert_eq!(others.iter().position(|account| account.close_reason().is_some()), Some(256));
     }
+}
+
+#[test]
+fn a_request_in_progress_does_not_count_if_only_the_connections_are_too_many() {
+    let memory = memory(8 * MIB, 8 * MIB);
+    let (writer, _charge) = holding(&memory, 200 << 10);
+    let idle = Vec::from_iter((0..300).map(|_| memory.account().unwrap()));
+    memory.observe(8 * MIB);
+    assert_eq!(writer.close_reason(), None);
+    assert_eq!(idle.iter().position(|account| account.close_reason().is_some()), Some(255));
 }
 
 #[tokio::test]
