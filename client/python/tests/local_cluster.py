@@ -5,7 +5,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -71,10 +71,14 @@ class Cluster:
         self._rw = (self._rw + 1) % len(self.nodes)
         self.cli("switchover", "--to", f"node-{self._rw}")
 
-    @contextmanager
-    def frozen_rw(self) -> Iterator[None]:
+    def frozen_rw(self) -> AbstractContextManager[None]:
         """Suspends the RW, so that writes stay in flight."""
-        process = self._processes[self._rw]
+        return self.frozen(self._rw)
+
+    @contextmanager
+    def frozen(self, node: int) -> Iterator[None]:
+        """Suspends the node with this index."""
+        process = self._processes[node]
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
         try:

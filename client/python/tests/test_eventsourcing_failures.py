@@ -171,15 +171,18 @@ def test_a_projection_runner_outlives_an_outage(tmp_path, is_processing):
             assert [view.next(30).data for _ in expected] == expected
 
 
-def test_a_frozen_rw(own_cluster):
-    patient, hasty = with_short_timeout(own_cluster, "a", 30), with_short_timeout(own_cluster, "b", 0.1)
-    with ThreadPoolExecutor() as pool, own_cluster.frozen_rw():
-        saved = pool.submit(patient.insert_events, events("a", 2))
-        with pytest.raises(UnsettledWriteError) as raised:
-            hasty.insert_events(events("b", 2))
-    assert not isinstance(raised.value, IntegrityError | OperationalError)
-    later = shop(own_cluster).application_recorder().select_notifications(3, 10)
-    assert [n.id for n in later if n.originator_id == "a"] == saved.result()
+# In log format 4, a client may notice a frozen RW before it sends the write, so a frozen RO holds the write instead.
+@pytest.mark.parametrize(("node", "flag"), [(0, "--log-format-max=3"), (1, "--commit=flushed:1")], ids=["rw", "ro"])
+def test_a_write_that_waits_for_a_frozen_node(tmp_path, node, flag):
+    with Cluster(tmp_path, flag, replicas=1) as cluster:
+        patient, hasty = with_short_timeout(cluster, "a", 30), with_short_timeout(cluster, "b", 0.1)
+        with ThreadPoolExecutor() as pool, cluster.frozen(node):
+            saved = pool.submit(patient.insert_events, events("a", 2))
+            with pytest.raises(UnsettledWriteError) as raised:
+                hasty.insert_events(events("b", 2))
+        assert not isinstance(raised.value, IntegrityError | OperationalError)
+        later = shop(cluster).application_recorder().select_notifications(3, 10)
+        assert [n.id for n in later if n.originator_id == "a"] == saved.result()
 
 
 def test_forked_processes_handle_each_notification_once(cluster, prefix):

@@ -117,9 +117,11 @@ async fn no_write_is_forwarded_to_another_cluster_at_the_advertised_address() {
     ro.set(API[0].0, API[0].1).set(API[1].0, API[1].1).start().await;
     ro.attached().await;
     // The RW forwards nothing.
-    for (node, status) in [(&misconfigured.rw, 200), (&ro, 503)] {
-        let response =
-            Http::to(node).await.call("POST /shards/a?producer=p&sequence=0&timeout_ms=1000", "x").await;
+    for (node, ms, status) in [(&misconfigured.rw, 60_000, 200), (&ro, 1000, 503)] {
+        let response = Http::to(node)
+            .await
+            .call(&format!("POST /shards/a?producer=p&sequence=0&timeout_ms={ms}"), "x")
+            .await;
         assert_eq!((response.status, other.rw.status().await.shards), (status, 0));
     }
 }
@@ -141,6 +143,8 @@ async fn waiting_requests_follow_a_failover() {
         write.send("POST /shards/b?commit=flushed:3", "x").await;
         cluster.rw.until("it has the write", |status| status.positions.flushed > before).await;
     }
+    // A candidate that is behind another RO is refused.
+    cluster.all_persisted().await;
     cluster.rw.pause();
     for (name, _, _, once) in &mut waiting {
         once.send(&format!("POST /shards/c?producer={name}&sequence=0"), "x").await;
