@@ -9,6 +9,7 @@
 //! | `service` | Routes client requests and serves each read at its consistency level. |
 //! | `replication` | Finds the RW, stores its log, rebuilds the state and executes control commands. |
 //! | `state` | Holds the state shared by the follower thread and client sessions. |
+//! | `storage` | Describes the log to the threads that write checkpoints and history files. |
 //!
 //! # Invariants
 //!
@@ -32,26 +33,24 @@ mod config;
 mod initial_state;
 mod state;
 mod replication;
+mod storage;
 mod service;
 mod clock;
 mod compat;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
-use headwater_layer_copy::{Access, LogPrefix, Sender, Upkeep};
 use headwater_node::config::Switch;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_replica::{Held, SeedAddresses};
-use headwater_wal::checkpoint::{Checkpointer, Metadata, Sources};
-use headwater_wal::layers::{LayerStore, Progress, Worker};
-use headwater_wal::{AnyRecord, DataDir, LogState, OpenError};
+use headwater_storage::Access;
+use headwater_wal::{AnyRecord, LogState, OpenError};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -63,9 +62,6 @@ use crate::replication::follower::{FollowError, Follower, FollowerTask};
 use crate::replication::rebuild::ArchiveSource;
 use crate::service::Ro;
 use crate::state::State;
-
-/// How long a checkpoint waits for the applied records to be flushed.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the role ended.
 pub enum Ended {
@@ -162,7 +158,7 @@ pub fn run(
     let (rdma, identity_here) = (host.common.rdma.clone(), host.identity.clone());
     let peer = Peer { rw, hello, at_least: Epoch::NONE, rdma, identity: identity_here };
     let access = Access::new(host, initial.archive.clone());
-    let mut upkeep = start_upkeep(host, &state, initial.archive.clone())?;
+    let mut storage_threads = storage::start(host, &state, initial.archive.clone())?;
     let archive =
         initial.archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() });
     let read_lease = config.read_lease == Switch::On;
@@ -178,10 +174,6 @@ pub fn run(
         runtime: host.control().handle().clone(),
     };
     let held = Held { applied: initial.applied, pending: initial.tail };
-    // Start the eviction worker first, because the follower may wait for it.
-    let observed = state.clone();
-    let layers = Worker::new(&state.log, move || Some(progress(&observed)));
-    let layers = layers.map(Worker::spawn).transpose().map_err(OpenError::from)?;
     let ended = stop.clone();
     let follower = Follower::start(task, held, move || ended.stop()).map_err(RoError::Thread)?;
     let service = Arc::new(Ro {
@@ -189,7 +181,7 @@ pub fn run(
         health: HealthProbe::of(host),
         endpoints: host.doors.clone(),
         read_lease,
-        layers: Sender::new(LayerStore::of(&state.log), stop.clone()),
+        layers: state.storage.sender(&stop),
         recovered: Instant::now(),
         state: state.clone(),
         node,
@@ -197,19 +189,14 @@ pub fn run(
         address: host.address.clone(),
         cluster: host.common.cluster.clone(),
     });
-    let checkpointer = match &state.dir {
-        Some(dir) => Some(checkpointer(host, dir, &state)?),
-        None => None,
-    };
     // The fetcher runs on the sessions' runtime, so that a strong read needs no other thread.
     let fetcher = host.runtime.spawn(state.replica.clone().run_fetcher());
     let doubt = host.runtime.spawn(state.clone().resolve_doubt());
     let served = host.serve(server, service, entry_bytes_max, &stop);
     doubt.abort();
-    drop(checkpointer);
+    storage_threads.stop_checkpoints();
     let stopped = follower.stop();
-    upkeep.cancel();
-    drop((layers, upkeep));
+    storage_threads.stop();
     // The fetcher enforces the deadlines of waiting reads, so it must run until the follower has closed their queue.
     fetcher.abort();
     // Wait for a promise that is still being written after its request timed out. The next role reads that file.
@@ -237,61 +224,4 @@ pub fn run(
         }
         _ => Ok(Ended::Stopped),
     }
-}
-
-/// The log positions that the eviction worker and the checkpointer need.
-fn progress(state: &State) -> Progress {
-    let (applied, on_disk) = state.applied_and_flushed();
-    // `applied_and_flushed` lags for a moment when a link ends. During a rebuild, both sources lag the state.
-    let applied = applied.lsn.max(state.positions.applied.get());
-    let consistency_point = Lsn::new(state.positions.consistency_point.load(Ordering::Acquire));
-    Progress::new(applied, applied.max(consistency_point), on_disk.max(consistency_point))
-}
-
-/// Repairs and offloads history files, if the node has a data directory.
-fn start_upkeep(host: &Host, state: &Arc<State>, archive: Option<Archive>) -> Result<Upkeep, OpenError> {
-    let (Some(dir), observed) = (&state.dir, state.clone()) else { return Ok(Upkeep::default()) };
-    let log = move || {
-        let (applied, on_disk) = observed.applied_and_flushed();
-        Some(LogPrefix::new(applied.lsn.min(on_disk), observed.identity.lock().clone()?))
-    };
-    Ok(Upkeep::spawn(host, dir, LayerStore::of(&state.log), archive, false, log)?)
-}
-
-/// Checkpoints the applied state, and retains the log from the older checkpoint on.
-fn checkpointer(host: &Host, dir: &Arc<DataDir>, state: &Arc<State>) -> Result<Checkpointer, OpenError> {
-    let (at_start, at_end, recycled) = (state.clone(), state.clone(), dir.clone());
-    let retaining = state.clone();
-    // With an archive, retain extra log: if promoted, this node uploads what the previous RW had not archived.
-    let keep = host.common.archive().map(|_| host.common.log_keep_bytes.as_u64());
-    let sources = Sources {
-        about: Box::new(move || checkpoint_start(&at_start)),
-        whole: Box::new(move || progress(&at_end).newest),
-        recycle: Box::new(move |before| {
-            // Copied, because sessions take this lock, and must not wait for the disk.
-            let Some(identity) = retaining.identity.lock().clone() else { return Ok(()) };
-            let retained = keep.map(|keep| identity.history.back(retaining.positions.applied.get(), keep));
-            recycled.delete_segments(
-                identity.segment_bytes,
-                retained.map_or(before, |retained| retained.min(before)),
-            )
-        }),
-    };
-    let log_bytes = host.common.checkpoint_bytes.as_u64();
-    Ok(Checkpointer::spawn(dir.clone(), state.log.clone(), log_bytes, sources)?)
-}
-
-/// The start of a new checkpoint: the last applied record, once it is flushed. `None` without a log, before the
-/// consistency point, or if the flush takes too long.
-fn checkpoint_start(state: &State) -> Option<Metadata> {
-    let identity = state.identity.lock().clone()?;
-    let (applied, _) = state.applied_and_flushed();
-    let until = Instant::now() + FLUSH_TIMEOUT;
-    while state.applied_and_flushed().1 < applied.lsn {
-        if Instant::now() > until || state.role_stop.is_stopped() {
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    state.positions.is_consistent_at(applied.lsn).then(|| identity.metadata(applied))
 }

@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
-use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
     Service, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
@@ -23,8 +22,8 @@ use headwater_protocol::status::{
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use headwater_security::Wire;
 use headwater_shard_log::{AsyncLog, ShardLog};
+use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::flushing_is_off;
-use headwater_wal::layers::LayerStore;
 use tracing::debug;
 use uuid::Uuid;
 
@@ -267,7 +266,7 @@ impl Ro {
         report.read_lease = Some(lease);
         report.health = Some(health);
         report.log_format = Some(state.log.format());
-        report.history = LayerStore::status(&state.log);
+        report.history = state.storage.status();
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
         let failover = report.failover.insert(state.failover_status());

@@ -17,6 +17,7 @@ use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
+use headwater_storage::Storage;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -35,6 +36,7 @@ pub(crate) struct State {
     /// `None` until the node has a log.
     pub(crate) identity: Mutex<Option<LogIdentity>>,
     pub(crate) dir: Option<Arc<DataDir>>,
+    pub(crate) storage: Storage,
     /// F20. Other nodes, of any version, treat a non-voter as an RO without a log.
     pub(crate) is_voter: bool,
     pub(crate) commit_setting: Option<CommitMode>,
@@ -98,6 +100,7 @@ impl State {
             replica: Arc::new(ReplicaState::new(initial.log.clone(), positions)),
             identity: Mutex::new(initial.kept.as_ref().and_then(|kept| kept.identity.clone())),
             dir: initial.kept.as_ref().map(|kept| kept.dir.clone()),
+            storage: Storage::of(&initial.log),
             is_voter: initial.kept.is_some(),
             commit_setting: None,
             control: Control::new(pledge, position),

@@ -11,6 +11,7 @@
 //! | `membership` | Maintains the member list that quorums depend on, and fences stale RWs. |
 //! | `lease` | Keeps a superseded RW from returning stale results, and grants read leases. |
 //! | `retention` | Truncates the shards that exceed their retention policies. |
+//! | `storage` | Describes the log to the threads that write checkpoints and history files. |
 //!
 //! ```text
 //! service -> write::writer -+-> WAL flush ---------+-> write::commit -> write::response
@@ -43,9 +44,7 @@
 //! | `sessions`, cores - 1 but at least 1 | Run clients, fetches, position waits, retention and the archiver. | Tokio |
 //! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
 //! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
-//! | `checkpoint` | Writes checkpoints. | A timer |
-//! | `scrub` | [Verifies](headwater_wal::Scrubber) the log, checkpoints and history files. | A timer |
-//! | `history-*` | Write, compact and read [history files](headwater_wal::layers). | Timers and queues |
+//! | `checkpoint`, `scrub`, `history-*` | Maintain the [storage](headwater_storage). | Timers and queues |
 //! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
 //! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |
 //! | `rdma-verbs`, per verbs link | Handles doorbells, fetches and a lost peer. | Socket and completions |
@@ -62,6 +61,7 @@ mod replication;
 mod membership;
 mod lease;
 mod retention;
+mod storage;
 mod service;
 mod compat;
 
@@ -73,7 +73,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
-use headwater_layer_copy::Sender;
 use headwater_node::config::Switch;
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
@@ -83,9 +82,8 @@ use headwater_rdma::Region;
 use headwater_rdma::shm::boot_id;
 use headwater_rdma::verbs::Request;
 use headwater_shard_log::ShardLog;
+use headwater_storage::Storage;
 use headwater_timestamp::Table;
-use headwater_wal::checkpoint::{Checkpointer, Sources};
-use headwater_wal::layers::{LayerStore, Maintenance, Progress, Worker};
 use headwater_wal::{Appender, EpochOptions, Flusher, LogState, OpenError, Wal, spawn_flusher};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -107,6 +105,7 @@ use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
 pub use crate::service::commit_mode::ModeChange;
+use crate::storage::RwLog;
 use crate::write::commit::{CommitSettings, Committer};
 use crate::write::condition::position_word;
 use crate::write::initial_format;
@@ -185,18 +184,20 @@ pub fn run_epoch(
     }
     let members = open_members(host, config, &wal, &committer)?;
     let flusher = start_flusher(&wal, &committer)?;
-    let mut upkeep = replication::repair::start(host, &wal, &committer, archive.clone())?;
     if let Some(format) = needs_format {
         host.control().block_on(initial_format::write(&committer, format));
     }
-    let archive = archive.map(|archive| {
+    let storage = Storage::of(&log);
+    let archiver = archive.clone().map(|archive| {
         let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
-        Arc::new(archiver.with_layers(LayerStore::of(&log).unwrap_or_default()))
+        Arc::new(archiver.with_layers(storage.layers().cloned().unwrap_or_default()))
     });
+    let keep_bytes = host.common.log_keep_bytes.as_u64();
+    let role =
+        RwLog { wal: wal.clone(), committer: committer.clone(), archiver: archiver.clone(), keep_bytes };
+    let mut storage_threads = storage.start(host, Some(&dir), archive, Arc::new(role))?;
     // Not on the control thread: the archiver's work grows with the clients' writes.
-    let archiving = archive.clone().map(|archiver| host.runtime.spawn(async move { archiver.run().await }));
-    let checkpointer = start_checkpointer(host, &wal, &committer, archive.clone())?;
-    let layers = start_layers(&committer)?;
+    let archiving = archiver.clone().map(|archiver| host.runtime.spawn(async move { archiver.run().await }));
 
     // Opening the WAL waited for the previous epoch's leases to expire (E3), so listeners may open now.
     let stop = host.role_stop();
@@ -223,7 +224,7 @@ pub fn run_epoch(
         refused_history: Default::default(),
         corruption: Mutex::default(),
         handshakes: Handshakes::new(config.embedded_max.into()),
-        layers: Sender::new(LayerStore::of(&log), stop.clone()),
+        layers: storage.sender(&stop),
         memory: host.memory().clone(),
         permits: host.places.clone(),
         fence: fence.clone(),
@@ -241,7 +242,8 @@ pub fn run_epoch(
         timer: host.timer,
         stop: stop.clone(),
         fence,
-        archive: archive.clone(),
+        archive: archiver.clone(),
+        storage,
         retention: retention::progress::Progress::new(config.retention_every.is_none()),
         timekeeper,
         handover: Mutex::default(),
@@ -257,7 +259,7 @@ pub fn run_epoch(
 
     // The close record must reach the disk and the ROs before the listeners close.
     retention.abort();
-    drop(checkpointer);
+    storage_threads.stop_checkpoints();
     tasks.abort();
     let (drained, acknowledged) = drain_and_close_wal(host, &wal, &committer);
     // The timer must outlive the drain, which may wait for a read lease to expire.
@@ -272,10 +274,9 @@ pub fn run_epoch(
         stop_shm_listener(thread, &socket);
     }
     // Stop these after the ROs have detached, so that a slow read of a history file cannot delay a handover.
-    upkeep.cancel();
-    drop((layers, upkeep));
+    storage_threads.stop();
     // The next RW continues the archive, but after a shutdown there may be none.
-    if let Some(archiver) = archive.filter(|_| host.stop.is_stopped()) {
+    if let Some(archiver) = archiver.filter(|_| host.stop.is_stopped()) {
         // Release the leader key in the background, so that failover and the last upload do not wait for each other.
         if let Some(key) = key {
             host.control().spawn(async move { key.release().await });
@@ -372,47 +373,6 @@ fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, 
         std::process::exit(EXIT_DISK_FAILED);
     };
     spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed).map_err(io_error("cannot start the flusher"))
-}
-
-/// Checkpoints the committed state, and retains the log that checkpoints, replicas and the archiver need.
-fn start_checkpointer(
-    host: &Host,
-    wal: &Arc<Wal>,
-    committer: &Arc<Committer>,
-    archive: Option<Arc<Archiver>>,
-) -> Result<Checkpointer, OpenError> {
-    let (metadata_wal, metadata_committer) = (wal.clone(), committer.clone());
-    // No checkpoint until the ROs have confirmed the recovered log, because a failover could still lose its records.
-    let about = move || {
-        metadata_committer.is_confirmed().then(|| metadata_wal.identity().metadata(metadata_committer.last()))
-    };
-    let observed = committer.clone();
-    let (segments, replicas, keep) =
-        (wal.clone(), committer.replicas.clone(), host.common.log_keep_bytes.as_u64());
-    let recycle = move |before: Lsn| {
-        let bound = segments.history().back(segments.appended(), keep);
-        let archived = archive.as_ref().map(|archiver| archiver.archived());
-        let needed = replicas.needed_from().into_iter().chain(archived).min();
-        segments.delete_segments(before.min(needed.map_or(before, |needed| needed.max(bound))))
-    };
-    let sources = Sources {
-        about: Box::new(about),
-        // Not the flushed LSN: the next RW may lack uncommitted records, and this node would have to resynchronize.
-        whole: Box::new(move || observed.published_after_batch()),
-        recycle: Box::new(recycle),
-    };
-    let log_bytes = host.common.checkpoint_bytes.as_u64();
-    Ok(Checkpointer::spawn(wal.dir().clone(), committer.log.clone(), log_bytes, sources)?)
-}
-
-/// Evicts and compacts in the background. Whatever the RW has committed is on its disk.
-fn start_layers(committer: &Arc<Committer>) -> Result<Option<Maintenance>, OpenError> {
-    let observed = committer.clone();
-    let progress = move || {
-        let committed = observed.is_confirmed().then(|| observed.published_after_batch())?;
-        Some(Progress::new(committed, committed, committed))
-    };
-    Ok(Worker::new(&committer.log, progress).map(Worker::spawn).transpose()?)
 }
 
 /// The socket through which local ROs get shared memory. Without it, they use another transport.

@@ -8,4 +8,3 @@ pub(crate) mod embedded;
 mod ship;
 pub(crate) mod rdma_listener;
 pub(crate) mod attach;
-pub(crate) mod repair;

@@ -23,7 +23,7 @@ use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, 
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::{AsyncLog, ShardLog};
-use headwater_wal::layers::LayerStore;
+use headwater_storage::Storage;
 use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
@@ -39,6 +39,7 @@ pub(crate) struct Rw {
     pub(crate) committer: Arc<Committer>,
     pub(crate) log: AsyncLog,
     pub(crate) wal: Arc<Wal>,
+    pub(crate) storage: Storage,
     pub(crate) attacher: Arc<Attacher>,
     /// The PostgreSQL and HTTP addresses.
     pub(crate) endpoints: Doors,
@@ -194,7 +195,7 @@ impl Rw {
         report.write_losses.clone_from(&annotations.losses);
         report.failover.get_or_insert_default().annotations = annotations;
         report.log_format = Some(self.committer.log.format());
-        report.history = LayerStore::status(&self.committer.log);
+        report.history = self.storage.status();
         report.retention = Some(self.retention.status());
         report.memory = self.committer.writer.memory_status();
         let health = report.health.insert(self.health.observe(&self.counters));

@@ -96,25 +96,14 @@ impl AnyRecord {
 }
 
 impl DataDir {
-    /// Loads the checkpoint and replays the log, like [`DataDir::load_checkpoint`] and [`DataDir::recover_log`].
+    /// Loads the checkpoint and replays the log, like [`DataDir::recover_log`]. With `limits`, the state has a
+    /// [`LayerStore`], and evicted entries stay on disk.
     /// Calls `observe` with the [usage](ShardLog::memory_bytes) as it changes.
     ///
     /// Above `lean_above` it starts again without the entries that the log removes later; 0 does so from the start.
     /// That reads the log twice, but leaves no holes in the heap.
     ///
     /// Fails with an I/O error of the kind `OutOfMemory` if the usage would exceed `bytes_max`.
-    pub fn recover_within(
-        &self,
-        cluster: &str,
-        lean_above: u64,
-        bytes_max: u64,
-        observe: &dyn Fn(u64),
-    ) -> Result<Option<RecoveredState>, OpenError> {
-        self.recover_evicting(cluster, None, lean_above, bytes_max, observe)
-    }
-
-    /// Like [`DataDir::recover_within`]. With `limits`, the state has a [`LayerStore`], and evicted entries stay on
-    /// disk.
     pub fn recover_evicting(
         &self,
         cluster: &str,
@@ -150,12 +139,11 @@ impl DataDir {
     ) -> Result<Option<RecoveredState>, OpenError> {
         let new_log = || {
             let store = limits.map(|limits| LayerStore::open(self.path(), limits)).transpose()?;
-            let log = store.map_or_else(ShardLog::new, |store| ShardLog::with_store(store));
+            let log = store.clone().map_or_else(ShardLog::new, |store| ShardLog::with_store(store));
             log.receipts().fit(memory_bytes);
-            Ok(log)
+            Ok((log, store.unwrap_or_default()))
         };
-        let (mut log, checkpoint) = self.load_checkpoint_within(budget, &new_log)?;
-        let store = LayerStore::of(&log).unwrap_or_default();
+        let ((mut log, store), checkpoint) = self.load_checkpoint_within(budget, &new_log)?;
         // Replay adds entries that the layers already have, so they can be evicted at once. An eviction visits all
         // shards, so it runs only when the memory usage exceeds `evict_at`.
         let mut evict_at = if store.end() == Lsn::ZERO { u64::MAX } else { 0 };

@@ -9,10 +9,13 @@ use std::sync::Arc;
 
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::replication::Members;
+use headwater_protocol::status::HistoryStatus;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{Change, ShardLog, Violation};
 
+use crate::bounded::{Budget, RecoveredState};
 use crate::checkpoint::{Info, Metadata};
+use crate::layers::{self, LayerStore, Progress, Worker};
 use crate::record::{AnyKind, COMMIT_KIND, Kind, Prepared};
 use crate::recover::walk_all;
 use crate::recovered::replay_each;
@@ -95,7 +98,7 @@ impl AnyRecord {
 }
 
 impl DataDir {
-    #[deprecated(note = "use `recover_within` for the state, or `recover_log` for the records")]
+    #[deprecated(note = "use `recover_evicting` for the state, or `recover_log` for the records")]
     #[doc(hidden)]
     pub fn recover(
         &self,
@@ -112,7 +115,7 @@ impl DataDir {
         })
     }
 
-    #[deprecated(note = "use `recover_within` for the state, or `recover_log` for the records")]
+    #[deprecated(note = "use `recover_evicting` for the state, or `recover_log` for the records")]
     #[doc(hidden)]
     pub fn recover_v2(
         &self,
@@ -321,4 +324,45 @@ pub fn set_aside(path: &Path, why: &OpenError) -> Result<(), FileError> {
 #[doc(hidden)]
 pub fn write_alone(dir: &Path, metadata: &Metadata, log: &ShardLog) -> Result<Info, FileError> {
     crate::checkpoint::write_quiescent(dir, metadata, log)
+}
+
+impl DataDir {
+    #[deprecated(note = "use `recover_evicting`, or `checkpoint::load` for one file")]
+    #[doc(hidden)]
+    pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(Metadata, Lsn)>), OpenError> {
+        let ((log, _), found) =
+            self.load_checkpoint_within(&Budget::unlimited(), &|| Ok(Default::default()))?;
+        Ok((log, found))
+    }
+
+    #[deprecated(note = "use `recover_evicting`")]
+    #[doc(hidden)]
+    pub fn recover_within(
+        &self,
+        cluster: &str,
+        lean_above: u64,
+        bytes_max: u64,
+        observe: &dyn Fn(u64),
+    ) -> Result<Option<RecoveredState>, OpenError> {
+        self.recover_evicting(cluster, None, lean_above, bytes_max, observe)
+    }
+}
+
+impl LayerStore {
+    #[deprecated(note = "use `layers::status`")]
+    #[doc(hidden)]
+    pub fn status(log: &ShardLog) -> Option<HistoryStatus> {
+        layers::status(log, LayerStore::of(log).as_deref())
+    }
+}
+
+impl Worker {
+    #[deprecated(note = "use `with_store`")]
+    #[doc(hidden)]
+    pub fn new(
+        log: &Arc<ShardLog>,
+        progress: impl Fn() -> Option<Progress> + Send + Sync + 'static,
+    ) -> Option<Worker> {
+        Some(Worker::with_store(log, &LayerStore::of(log)?, progress))
+    }
 }

@@ -119,31 +119,6 @@ impl LayerStore {
         (log.store()?.clone() as Arc<dyn Any + Send + Sync>).downcast().ok()
     }
 
-    /// The status of the store of `log`. It does not touch the disk.
-    pub fn status(log: &ShardLog) -> Option<HistoryStatus> {
-        let mut status = HistoryStatus::default();
-        (status.entries, status.data_bytes) = log.evicted();
-        let Some(store) = LayerStore::of(log) else {
-            // These entries could not be loaded. The number of missing files is not kept.
-            status.corrupt_files = 1;
-            return (status.entries > 0).then_some(status);
-        };
-        for layer in store.layers().iter() {
-            status.files += u64::from(layer.bytes > 0);
-            status.disk_bytes += layer.bytes + layer.stub_bytes.load(Relaxed);
-            status.offloaded_files += u64::from(layer.is_offloaded());
-            status.corrupt_files += u64::from(layer.is_corrupt());
-            status.end = layer.name.to;
-        }
-        (status.read_bytes, status.written_bytes) =
-            (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
-        status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
-        let Offloading { bytes, fetched_bytes, error, .. } = &store.offloading;
-        (status.offloaded_bytes, status.fetched_bytes) = (bytes.load(Relaxed), fetched_bytes.load(Relaxed));
-        status.offload_error = error.lock().clone();
-        Some(status)
-    }
-
     /// The directory of its files, which exists only once there are any.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -226,7 +201,40 @@ impl LayerStore {
     }
 }
 
+/// The status of `log` and its `store`. It does not touch the disk.
+pub fn status(log: &ShardLog, store: Option<&LayerStore>) -> Option<HistoryStatus> {
+    let mut status = HistoryStatus::default();
+    (status.entries, status.data_bytes) = log.evicted();
+    let Some(store) = store else {
+        // These entries could not be loaded. The number of missing files is not kept.
+        status.corrupt_files = 1;
+        return (status.entries > 0).then_some(status);
+    };
+    for layer in store.layers().iter() {
+        status.files += u64::from(layer.bytes > 0);
+        status.disk_bytes += layer.bytes + layer.stub_bytes.load(Relaxed);
+        status.offloaded_files += u64::from(layer.is_offloaded());
+        status.corrupt_files += u64::from(layer.is_corrupt());
+        status.end = layer.name.to;
+    }
+    (status.read_bytes, status.written_bytes) =
+        (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
+    status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
+    let Offloading { bytes, fetched_bytes, error, .. } = &store.offloading;
+    (status.offloaded_bytes, status.fetched_bytes) = (bytes.load(Relaxed), fetched_bytes.load(Relaxed));
+    status.offload_error = error.lock().clone();
+    Some(status)
+}
+
 impl ColdStore for LayerStore {
+    fn coverage(&self) -> Option<(Lsn, Lsn)> {
+        Some((self.end(), self.horizon()))
+    }
+
+    fn expect_entries_to(&self, end: Lsn) {
+        self.require(end);
+    }
+
     fn read(&self, read: &ColdRead) -> ColdEntries {
         read::execute(self, read, Reach::Archive(0))
     }

@@ -13,6 +13,7 @@ use crate::checkpoint::{self, Metadata};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::layers;
+use crate::layers::LayerStore;
 use crate::receive::Received;
 use crate::record::{AnyRecord, Record};
 use crate::recover::LogFiles;
@@ -102,25 +103,24 @@ impl<R> Recovered<R> {
     }
 }
 
+/// A state and its store, which is empty if the state evicts nothing.
+type StateAndStore = (ShardLog, Arc<LayerStore>);
+
 impl DataDir {
     /// Loads the newest valid checkpoint into a new state, which is empty if there is none. Also returns the
     /// checkpoint's metadata and consistency point.
     ///
     /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
     /// older one or the complete log can replace it. Otherwise its error is returned.
-    pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(Metadata, Lsn)>), OpenError> {
-        self.load_checkpoint_within(&Budget::unlimited(), &|| Ok(ShardLog::new()))
-    }
-
     pub(crate) fn load_checkpoint_within(
         &self,
         budget: &Budget<'_>,
-        new_log: &dyn Fn() -> Result<ShardLog, FileError>,
-    ) -> Result<(ShardLog, Option<(Metadata, Lsn)>), OpenError> {
+        new_log: &dyn Fn() -> Result<StateAndStore, FileError>,
+    ) -> Result<(StateAndStore, Option<(Metadata, Lsn)>), OpenError> {
         let (mut loaded, mut corrupt) = (None, Vec::new());
         for (_, path) in checkpoint::list(self.path())? {
             let log = new_log()?;
-            match checkpoint::load_within(&path, &log, budget, checkpoint::Missing::Fails) {
+            match checkpoint::load_within(&path, &log.0, budget, checkpoint::Missing::Fails) {
                 Ok((metadata, info)) => {
                     loaded = Some((log, Some((metadata, info.whole))));
                     break;

@@ -1,46 +1,4 @@
-//! Copies history files, or *layers*, between nodes and from the archive (H7 and H8 in `docs/history.md`).
-//!
-//! [`headwater_protocol::replication::layers`] specifies the messages. Both roles run these threads:
-//!
-//! | Thread | Job | Sleeps on |
-//! | --- | --- | --- |
-//! | `history-send`, per receiver | Sends layers ([`Sender`]). | The socket |
-//! | `history-repair` | Replaces corrupt and missing layers ([`Upkeep`]). | A timer |
-//! | `scrub` | Verifies the log, checkpoints and layers ([`Scrubber`](headwater_wal::Scrubber)). | A timer |
-//! | `history-offload`, with shared storage | Replaces layers with stubs of the archive's. | A timer |
-//! | `history-archive`, with shared storage | Sends the requests for offloaded layers. | Its sockets |
+//! The superseded name of `headwater-storage`. The product does not use it.
 
-mod connection;
-mod fetch;
-mod repair;
-mod send;
-mod offload;
-mod upkeep;
-
-use headwater_protocol::Lsn;
-use headwater_protocol::replication::layers::Lineage;
-use headwater_wal::LogIdentity;
-
-pub use fetch::{Access, FetchError, Fetcher, Source};
-pub use send::Sender;
-pub use upkeep::Upkeep;
-
-/// This node's log, up to some LSN.
-#[derive(Clone, Debug)]
-pub struct LogPrefix {
-    identity: LogIdentity,
-    lineage: Lineage,
-    end: Lsn,
-}
-
-impl LogPrefix {
-    /// Read `end` before `identity`, so that the epochs include that of `end`.
-    pub fn new(end: Lsn, identity: LogIdentity) -> LogPrefix {
-        LogPrefix { lineage: Lineage::new(identity.cluster_id, identity.history.clone()), identity, end }
-    }
-
-    /// Whether it contains `horizon` of the log `of`.
-    fn contains(&self, of: &Lineage, horizon: Lsn) -> bool {
-        horizon <= self.end && self.lineage.shares(of, horizon)
-    }
-}
+#[deprecated(note = "use `headwater_storage`")]
+pub use headwater_storage::*;

@@ -28,6 +28,12 @@ use crate::{
 pub use calls::{Answer, AnswerV2, Call, Next, unsupported};
 use messages::{first_version, reply};
 
+#[deprecated(note = "use `unblock`")]
+#[doc(hidden)]
+pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
+    crate::unblock(work).await
+}
+
 impl Memory {
     /// A charge of zero bytes, on an account of its own.
     #[deprecated(note = "the node uses `Memory::account`")]
@@ -180,7 +186,7 @@ impl SnapshotQuery {
             return AnswerV2::Now(too_many_heads().into());
         }
         let (log, loads) = (AsyncLog::from(log.clone()), log.loads());
-        // Callers rely on an immediate answer after an immediate barrier, so this neither yields nor offloads.
+        // Callers rely on an immediate answer after an immediate barrier, so this neither yields nor calls `unblock`.
         let read = move |listing: Reply| {
             let Some(barrier) = listing.reflects() else { return listing };
             let reply = self.0.read_at_once(log.blocking_view(), barrier);

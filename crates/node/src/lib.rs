@@ -53,7 +53,7 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{ConnectionPermit, ConnectionPermits, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
-pub use pace::{Sliced, next_slice, offload, pace, slice_is_over};
+pub use pace::{Sliced, next_slice, pace, slice_is_over, unblock};
 pub use request::current::Current;
 pub use request::feed::{FeedSource, stream_feed};
 pub use request::gate::{Admitted, Gate};
@@ -74,6 +74,6 @@ pub use stop::terminated;
 pub use compat::planned::PlannedScan;
 #[allow(deprecated)]
 pub use compat::{
-    Answer, AnswerV2, Call, Door, Doors, Next, Place, Places, Query, SnapshotQuery, unsupported, watch,
-    watch_prefix,
+    Answer, AnswerV2, Call, Door, Doors, Next, Place, Places, Query, SnapshotQuery, offload, unsupported,
+    watch, watch_prefix,
 };

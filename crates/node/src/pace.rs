@@ -1,6 +1,6 @@
 //! Keeps long work from delaying other clients of the same session thread (C3).
 //!
-//! A loop calls [`pace`], and so runs in slices. Work that cannot be divided runs in [`offload`].
+//! A loop calls [`pace`], and so runs in slices. Work that cannot be divided runs in [`unblock`].
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -39,8 +39,8 @@ thread_local! {
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
-/// Each offloaded call needs a thread with a large stack, which the memory plan must cover.
-static OFFLOADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(session_threads().min(2)));
+/// Each call of [`unblock`] needs a thread with a large stack, which the memory plan must cover.
+static UNBLOCK_PERMITS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(session_threads().min(2)));
 
 /// Suspends the task if it has used up its slice. Call it at least every 100 µs of work, without a lock.
 ///
@@ -81,8 +81,8 @@ pub async fn next_slice() {
 /// Runs `work` while another thread takes over the other sessions. Calls run in order, one or two at a time.
 ///
 /// The future must be polled or dropped: one that is left waiting blocks the calls behind it.
-pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
-    let permit = OFFLOADS.acquire().await;
+pub async fn unblock<T>(work: impl FnOnce() -> T) -> T {
+    let permit = UNBLOCK_PERMITS.acquire().await;
     let result = match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(|| {
             // `block_in_place` has woken another thread to run the other tasks. It may be waiting for this CPU.
@@ -104,8 +104,8 @@ pub(crate) fn outside_slice(wait: impl FnOnce()) {
     RUNNING.set(Slice { start: slice.start.map(|start| start + began.elapsed()), ..slice });
 }
 
-/// Like [`offload`], for a future that may be left unpolled.
-pub(crate) async fn offload_detached<T: Send + 'static>(
+/// Like [`unblock`], for a future that may be left unpolled.
+pub(crate) async fn unblock_detached<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     // The public streams also work under other executors.
@@ -114,7 +114,7 @@ pub(crate) async fn offload_detached<T: Send + 'static>(
     }
     // Dropping the set cancels work that has not started.
     let mut task = JoinSet::new();
-    task.spawn(Sliced::new(offload(work)));
+    task.spawn(Sliced::new(unblock(work)));
     task.join_next().await?.ok()
 }
 

@@ -17,7 +17,7 @@ use headwater_protocol::shard_write::Action;
 use headwater_protocol::{Error, Seqno, ShardName, receipt, retention};
 
 use crate::memory::Plan;
-use crate::{Identified, Write, offload};
+use crate::{Identified, Write, unblock};
 
 /// The prefix of all reserved shards.
 pub const PREFIX: &str = retention::EXEMPT;
@@ -28,7 +28,7 @@ pub const MARKERS: &str = "@pg/.markers/";
 
 /// The largest first seqno of a catalog or marker. It leaves enough seqnos for all later changes.
 const FIRST_SEQNO_MAX: u64 = 1 << 62;
-/// A larger catalog is validated in [`offload`], so that it does not delay other sessions.
+/// A larger catalog is validated in [`unblock`], so that it does not delay other sessions.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 
 /// Whether a write changes a reserved shard.
@@ -59,7 +59,7 @@ fn is_protected(shard: &ShardName) -> bool {
 /// Checks that a node with this memory plan can use the catalog.
 pub(crate) async fn check_catalog(json: &[u8], plan: &Plan) -> Result<(), Error> {
     let validate = || catalog::validate(json, catalog::objects_max(plan));
-    let result = if json.len() > INLINE_BYTES_MAX { offload(validate).await } else { validate() };
+    let result = if json.len() > INLINE_BYTES_MAX { unblock(validate).await } else { validate() };
     result.map_err(|why| rejected(format_args!("the head of {CATALOG} must be a valid catalog ({why})")))
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use headwater_node::memory::BufferCharge;
-use headwater_node::offload;
+use headwater_node::unblock;
 
 use crate::error::SqlError;
 
@@ -56,6 +56,6 @@ impl<T> Deref for Charged<T> {
 }
 
 /// Runs `work`, which cannot be divided. If it is large, another thread serves the other sessions meanwhile.
-pub(crate) async fn offload_if<T>(is_large: bool, work: impl FnOnce() -> T) -> T {
-    if is_large { Box::pin(offload(work)).await } else { work() }
+pub(crate) async fn unblock_if<T>(is_large: bool, work: impl FnOnce() -> T) -> T {
+    if is_large { Box::pin(unblock(work)).await } else { work() }
 }

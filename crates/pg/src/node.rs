@@ -2,12 +2,12 @@
 
 mod catalog;
 mod forward;
-mod history;
+mod instance;
 mod requests;
 mod search;
 
 pub(crate) use catalog::CatalogCache;
-pub(crate) use history::History;
+pub(crate) use instance::LogInstance;
 pub(crate) use requests::{State, number_of, seqno_of};
 
 use std::hash::{BuildHasher, RandomState};

@@ -17,7 +17,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, TokenizerError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::cancel::cancelled;
-use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, offload_if};
+use crate::cost::{ALLOCATION_BYTES, INLINE_BYTES_MAX, unblock_if};
 use crate::error::{SqlError, sqlstate};
 use crate::introspection::Introspection;
 use crate::node::Node;
@@ -39,7 +39,7 @@ const STRING_COPIES: usize = 4;
 /// far below the estimate, and is dropped before the connection waits for its client.
 const UNCHARGED_BYTES: usize = 256 << 10;
 
-/// Limits the large trees that exist at once. Each needs several offloaded steps, so without it every queued
+/// Limits the large trees that exist at once. Each needs several calls of `unblock`, so without it every queued
 /// session would build its tree before the first is dropped. Invariant: a session holds at most one permit, and
 /// never while it waits for its client or for the RW.
 static LARGE_TREES: Semaphore = Semaphore::const_new(2);
@@ -76,7 +76,7 @@ pub(crate) struct Tree<'a> {
 }
 
 impl Tree<'_> {
-    /// Whether work on the whole tree must be offloaded.
+    /// Whether work on the whole tree must run in `unblock`.
     pub(crate) fn is_large(&self) -> bool {
         self.is_large
     }
@@ -94,7 +94,7 @@ impl Parsed<'_> {
 
     /// Drops it without delaying other sessions.
     pub(crate) async fn discard(self) {
-        offload_if(self.is_large(), || drop(self)).await;
+        unblock_if(self.is_large(), || drop(self)).await;
     }
 }
 
@@ -123,7 +123,7 @@ impl<'a> Script<'a> {
     pub(crate) async fn next(&mut self, node: &Node) -> Result<Option<Parsed<'a>>, SqlError> {
         if self.characters == 0
             && let Some(query) =
-                offload_if(Introspection::is_costly(self.rest), || Introspection::recognize(self.rest))
+                unblock_if(Introspection::is_costly(self.rest), || Introspection::recognize(self.rest))
                     .await?
         {
             self.rest = "";
@@ -143,7 +143,7 @@ impl<'a> Script<'a> {
             let is_large = !is_whole || head.tokens > INLINE_TOKENS_MAX;
             let permit = if is_large { Box::pin(large_tree_permit(node)).await? } else { None };
             let parse = || self.parse(if is_whole { head } else { Extent::of(text) }, permit, &node.account);
-            if let Some(tree) = offload_if(is_large, parse).await? {
+            if let Some(tree) = unblock_if(is_large, parse).await? {
                 return Ok(Some(Parsed::Tree(tree)));
             }
         }

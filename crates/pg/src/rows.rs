@@ -20,7 +20,7 @@ use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use headwater_shard_log::Pin;
 
 use crate::error::SqlError;
-use crate::node::{History, Node};
+use crate::node::{LogInstance, Node};
 use crate::scalar::{Arguments, Scalar};
 use crate::value::Value;
 use held::{Item, Queue};
@@ -48,7 +48,7 @@ pub(crate) struct Rows {
 pub(crate) struct Stream {
     pub(crate) cursor: Cursor,
     /// The log that the cursor's bounds are from.
-    pub(crate) history: History,
+    pub(crate) instance: LogInstance,
     pub(crate) outputs: Arc<[Scalar]>,
     pub(crate) arguments: Row,
     /// What is left of the `LIMIT`.
@@ -163,7 +163,7 @@ impl Rows {
         is_complete: bool,
         pin: Option<&Pin>,
     ) -> Result<(), SqlError> {
-        let Some(Stream { cursor, history, outputs, arguments, limit }) = self.rest.as_deref_mut() else {
+        let Some(Stream { cursor, instance, outputs, arguments, limit }) = self.rest.as_deref_mut() else {
             return Ok(());
         };
         let (mut wanted, mut payload) = (wanted.min(*limit).min(cursor.rows()), 0);
@@ -192,7 +192,7 @@ impl Rows {
         }
         cursor.pause();
         if cursor.reading.scans() {
-            history.check(node)?;
+            instance.check(node)?;
         }
         if *limit == 0 || cursor.rows() == 0 {
             self.rest = None;

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 mod options;
 
-use crate::cost::{ALLOCATION_BYTES, offload_if};
+use crate::cost::{ALLOCATION_BYTES, unblock_if};
 use crate::error::{SqlError, sqlstate};
 use crate::value::ByteaOutput;
 
@@ -257,7 +257,7 @@ impl Settings {
             return Ok(&UTC);
         };
         let zone =
-            offload_if(self.zone.get().is_none(), || self.zone.get_or_init(|| crate::time::zone(name)));
+            unblock_if(self.zone.get().is_none(), || self.zone.get_or_init(|| crate::time::zone(name)));
         zone.await.as_ref().ok_or_else(|| {
             invalid("TimeZone", name)
                 .hint("Use UTC, a number of hours, or a name in the node's /usr/share/zoneinfo.")

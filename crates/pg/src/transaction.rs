@@ -30,7 +30,7 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::catalog::{Catalog, Change, Digest, Located, Replay};
 use crate::error::{SqlError, sqlstate};
-use crate::node::{History, State};
+use crate::node::{LogInstance, State};
 use crate::rows::Held;
 use crate::settings::Isolation;
 use pending::{Pending, Undo};
@@ -47,7 +47,7 @@ pub(crate) struct Transaction {
     /// Every read shows the state at this LSN. Set from `REPEATABLE READ` up, unless there is only one statement.
     snapshot: Option<Lsn>,
     /// The log that `snapshot` refers to.
-    history: History,
+    instance: LogInstance,
     /// The tables at `snapshot`.
     tables: Option<Arc<Digest>>,
     /// The first state in which each shard was read, under a snapshot or for validation.

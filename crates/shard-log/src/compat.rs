@@ -1,10 +1,28 @@
 //! Superseded public items. The product does not call them.
 
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 
-use crate::ShardLog;
+use crate::{ShardLog, Step, Violation};
 
 impl ShardLog {
+    #[deprecated(note = "use `record(lsn, None).commit(steps)`")]
+    #[doc(hidden)]
+    pub fn apply_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
+        self.record(lsn, None).commit(steps)
+    }
+
+    #[deprecated(note = "use `record(lsn, None).replaying().commit(steps)`")]
+    #[doc(hidden)]
+    pub fn replay_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
+        self.record(lsn, None).replaying().commit(steps)
+    }
+
+    #[deprecated(note = "use `last_name`, which includes deleted shards")]
+    #[doc(hidden)]
+    pub fn last_shard(&self) -> Option<ShardName> {
+        self.names.read().live.last().cloned()
+    }
+
     #[deprecated(note = "use `view`")]
     #[doc(hidden)]
     pub async fn ready_for(&self, shard: Option<&ShardName>) {

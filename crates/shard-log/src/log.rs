@@ -56,7 +56,7 @@ const FREED_HERE: usize = 50_000;
 /// lock its map and `names` together.
 pub struct ShardLog {
     maps: Box<[CachePadded<RwLock<Map>>]>,
-    names: RwLock<Names>,
+    pub(crate) names: RwLock<Names>,
     /// The LSN of the newest change. Every change holds this lock, so a [`Snapshot`] excludes them all.
     changed: CachePadded<RwLock<Lsn>>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
@@ -245,12 +245,7 @@ impl ShardLog {
         self.names.read().page(prefix, after, limit, true)
     }
 
-    /// The last shard name in sort order.
-    pub fn last_shard(&self) -> Option<ShardName> {
-        self.names.read().live.last().cloned()
-    }
-
-    /// Like [`ShardLog::last_shard`], including the names of deleted shards.
+    /// The last name in sort order, of a shard or a tombstone.
     pub fn last_name(&self) -> Option<ShardName> {
         let names = self.names.read();
         names.live.last().max(names.deleted.keys().next_back()).cloned()

@@ -95,7 +95,7 @@ mod tests {
             (removing(StepKind::Delete, 1), tombstone),
             (adding(StepKind::Recreate, 5), one_entry),
         ]) {
-            log.apply_commit(vec![step], Lsn::new(lsn)).unwrap();
+            log.record(Lsn::new(lsn), None).commit(vec![step]).unwrap();
             assert_eq!(log.memory_bytes(), expected, "{lsn}");
         }
         for log in [log, ShardLog::new()] {

@@ -147,7 +147,7 @@ mod tests {
             .map(|prefix| log.watch_prefix(&prefix));
         let commit = |lsn, deep_shards| {
             let name = |n| format!("{}/{lsn}/{n}", if n < deep_shards { &deep } else { "b" });
-            log.apply_commit((0..10_000).map(|n| append(&name(n))).collect(), Lsn::new(lsn)).unwrap();
+            log.record(Lsn::new(lsn), None).commit((0..10_000).map(|n| append(&name(n))).collect()).unwrap();
         };
         let taken = |watch: &PrefixWatch| watch.take(usize::MAX).map(|names| names.len());
         commit(1, 9000);

@@ -106,6 +106,15 @@ pub trait ColdStore: Any + Send + Sync {
     /// removed or is unreadable, or once `should_stop`. An error holds up only those that need its file.
     fn search(&self, searches: &mut [Search], should_stop: &dyn Fn(&[Search]) -> bool) -> io::Result<()>;
 
+    /// The LSN up to which it has all entries, and the LSN from which a state that uses it is complete (H3). `None` if
+    /// checkpoints cannot refer to it.
+    fn coverage(&self) -> Option<(Lsn, Lsn)> {
+        None
+    }
+
+    /// Announces a checkpoint that needs the entries up to this LSN. Those that it lacks count as lost (H7).
+    fn expect_entries_to(&self, _: Lsn) {}
+
     /// The LSN after which no read waits for the archive.
     fn offloaded_end(&self) -> Lsn;
 

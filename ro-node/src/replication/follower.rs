@@ -22,10 +22,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use headwater_attach::{AttachError, Choice, Peer};
-use headwater_layer_copy::Access;
 use headwater_node::Stop;
 use headwater_rdma::Region;
 use headwater_replica::{ApplyError, Backoff, Held};
+use headwater_storage::Access;
 use headwater_wal::{FileError, LogIdentity, OpenError};
 use parking_lot::Mutex;
 use thiserror::Error;

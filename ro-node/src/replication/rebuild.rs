@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use headwater_archive::{Archive, ArchiveError};
 use headwater_attach::{AttachError, Partial, Peer, describe_rw, discard, fetch_checkpoint};
-use headwater_layer_copy::{Access, FetchError, Fetcher};
 use headwater_node::Stop;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_replica::{Held, TooSmall};
+use headwater_storage::{Access, FetchError, Fetcher};
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{FileError, OpenError, checkpoint};
 use thiserror::Error;

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::replication::layers::Lineage;
-use headwater_wal::layers::LayerStore;
 use headwater_wal::{FileError, LogIdentity};
 use tracing::warn;
 
@@ -27,7 +26,7 @@ pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
 
 /// Stages the history files from before a fork or a corruption, so that a rebuild from `rw` need not fetch them.
 pub(crate) fn reuse_quarantined(state: &State, rw: &Welcome, is_cancelled: &dyn Fn() -> bool) {
-    let (Some(dir), Some(store)) = (&state.dir, LayerStore::of(&state.log)) else { return };
+    let (Some(dir), Some(store)) = (&state.dir, state.storage.layers()) else { return };
     let lineage = Lineage::new(rw.cluster_id, rw.history.clone());
     if let Err(error) = dir.reuse_quarantined(&lineage, store.end(), is_cancelled) {
         warn!(target: LOG_TARGET, %error, "cannot reuse the quarantined history files; fetching them");

@@ -13,7 +13,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
-use headwater_layer_copy::{LogPrefix, Sender};
 use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
 use headwater_protocol::Lsn;
@@ -25,6 +24,7 @@ use headwater_protocol::replication::{
 use headwater_protocol::status::LogPosition;
 use headwater_rdma::{Access, Export, Link, Region, verbs};
 use headwater_security::Wire;
+use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::Wal;
 use parking_lot::Mutex;
 use thiserror::Error;

@@ -168,7 +168,7 @@ impl Pass {
 async fn commit(rw: &Arc<Rw>, version: Lsn, truncates: Vec<Operation>) -> Reply {
     let counted = rw.clone();
     let handled =
-        rw.decide_or_offload(false, None, Instant::now() + COMMIT_TIMEOUT, move |writer, condition| {
+        rw.schedule_decision(false, None, Instant::now() + COMMIT_TIMEOUT, move |writer, condition| {
             let decided = writer.expire(version, truncates, condition);
             // Counted now, because the record stays in the log even if its reply times out.
             if let Reply::Commit(Outcome::Committed { effects, .. }) = &decided.reply {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, offload};
+use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, unblock};
 use headwater_protocol::receipt::producer::ProducerAppend;
 use headwater_protocol::request_id::{Attempt, RequestId};
 use headwater_protocol::shard_write::{Action, ShardWrite};
@@ -52,7 +52,7 @@ impl Rw {
         }
         let (rw, account, Origin { arrival, deadline, .. }) = (self.clone(), origin.account.clone(), origin);
         Handled::Preparing(Box::pin(async move {
-            let hashed = offload(|| Hashed::of(identified)).await;
+            let hashed = unblock(|| Hashed::of(identified)).await;
             rw.write_hashed(hashed, mode, Origin::new(arrival, deadline, &account))
         }))
     }
@@ -67,7 +67,7 @@ impl Rw {
             Ok(Hashed::WithId(write, id)) => self.write(write, Some(id), mode, origin.deadline),
             Ok(Hashed::Produced(append, data)) => {
                 let (is_large, own) = (data.len() > INLINE_BYTES_MAX, append.clone());
-                let handled = self.decide_or_offload(is_large, mode, origin.deadline, |writer, condition| {
+                let handled = self.schedule_decision(is_large, mode, origin.deadline, |writer, condition| {
                     writer.produce(own, data, condition)
                 });
                 self.clone().or_first_result(handled, append, origin)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_node::{Handled, Write, offload, pace, slice_is_over};
+use headwater_node::{Handled, Write, pace, slice_is_over, unblock};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::{CommitMode, Error};
 use headwater_shard_log::{View, Whole};
@@ -15,7 +15,7 @@ use crate::write::writer::{
     Decide, Decided, Deferred, EVICTION_BEHIND, PrefixChecks, Submission, WriteId, Writer,
 };
 
-/// A write with more data, or with more conditions and operations, is offloaded.
+/// A write with more data, or with more conditions and operations, runs in `unblock`.
 pub(super) const INLINE_BYTES_MAX: usize = 512 << 10;
 const INLINE_ITEMS_MAX: usize = 1000;
 /// How often a write checks a busy writer lock, or a full quota.
@@ -41,7 +41,7 @@ impl Rw {
             };
         }
         let is_large = write.bytes() > INLINE_BYTES_MAX || matches!(write, Write::Retention(_));
-        self.decide_or_offload(is_large, mode, deadline, move |writer, condition| {
+        self.schedule_decision(is_large, mode, deadline, move |writer, condition| {
             let submission = Submission { condition, id };
             match write {
                 Write::CompareAndSet { shard, expected, data } => {
@@ -92,14 +92,14 @@ impl Rw {
             || commit.bytes() > INLINE_BYTES_MAX
             // Each prefix is compared with every shard that has an uncommitted write.
             || prefixes.count() as u64 * self.wal.appended().since(self.wal.published()) > INLINE_BYTES_MAX as u64;
-        self.decide_or_offload(is_large, mode, deadline, move |writer, condition| {
+        self.schedule_decision(is_large, mode, deadline, move |writer, condition| {
             writer.commit(commit, prefixes, Submission { condition, id })
         })
     }
 
     /// Decides a write now, unless it is large or would wait for a lock. The caller starts the flush.
     #[inline]
-    pub(crate) fn decide_or_offload(
+    pub(crate) fn schedule_decision(
         self: &Arc<Self>,
         is_large: bool,
         mode: Option<CommitMode>,
@@ -114,7 +114,7 @@ impl Rw {
         }
     }
 
-    /// Offloads a large write, and lets a small one wait for the locks without blocking its thread.
+    /// Decides a large write in [`unblock`], and lets a small one wait for the locks without blocking its thread.
     async fn decide_later(
         self: Arc<Self>,
         is_large: bool,
@@ -133,10 +133,10 @@ impl Rw {
             handled
         };
         loop {
-            // A large write waits here too, because few calls can be offloaded at a time.
+            // A large write waits here too, because few calls can run in `unblock` at a time.
             let view = self.log.view(Whole).await;
             if is_large {
-                return offload(|| decide(self.log.blocking_view())).await;
+                return unblock(|| decide(self.log.blocking_view())).await;
             }
             if !self.committer.writer.is_busy() || Instant::now() >= deadline {
                 return decide(view);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_node::{Handled, Reply, offload};
+use headwater_node::{Handled, Reply, unblock};
 use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tracing::debug_span;
@@ -137,8 +137,8 @@ impl Committer {
         let committer = self.clone();
         tokio::spawn(async move {
             if timeout_at(from.into(), committer.visible().reached(lsn)).await.is_err() {
-                // Offloaded, because it may apply all the writes that waited behind the record (C3).
-                offload(|| committer.advance_if_awaited()).await;
+                // In `unblock`, because it may apply all the writes that waited behind the record (C3).
+                unblock(|| committer.advance_if_awaited()).await;
             }
         });
     }

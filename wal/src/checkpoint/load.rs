@@ -51,16 +51,17 @@ pub(crate) fn load_within(
     missing: Missing,
 ) -> Result<(Metadata, Info), OpenError> {
     let opened = Opened::open(path)?;
-    let store = match LayerStore::of(log) {
-        None if opened.layers_end.is_some() => {
-            LayerStore::open(&path.with_file_name("."), Limits::default())?
-        }
-        store => store.unwrap_or_default(),
+    // A log without a store loads the evicted entries too, from the layers beside the checkpoint.
+    let beside = match (log.store(), opened.layers_end) {
+        (None, Some(_)) => LayerStore::open(&path.with_file_name("."), Limits::default())?,
+        _ => Default::default(),
     };
-    store.require(opened.layers_end.unwrap_or_default());
-    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, &store, budget, missing))?;
+    let store = log.store().map_or(&*beside as &dyn ColdStore, |store| &**store);
+    store.expect_entries_to(opened.layers_end.unwrap_or_default());
+    Blocks::read_ahead(&opened, |blocks| install_all(blocks, &opened, log, &beside, budget, missing))?;
+    let (_, horizon) = store.coverage().unwrap_or_default();
     // H3: a later compaction may have dropped entries, so replay must reach the layers' horizon to remove them too.
-    Ok((opened.metadata, Info { whole: opened.info.whole.max(store.horizon()), ..opened.info }))
+    Ok((opened.metadata, Info { whole: opened.info.whole.max(horizon), ..opened.info }))
 }
 
 fn install_all(

@@ -19,7 +19,6 @@ use super::layout::{
 use super::{Info, Metadata, receipts};
 use crate::durable::{flush_all, flush_data};
 use crate::error::FileError;
-use crate::layers::LayerStore;
 use crate::record::now_ms;
 use crate::segment::sync_dir;
 
@@ -139,8 +138,7 @@ fn create(
         return create(temp, path, metadata, log, whole, stop, pause);
     }
     // Read the layers' end after copying the shards, so that it covers every entry that was found evicted (H2).
-    let store = LayerStore::of(log).filter(|_| has_layers);
-    let (layers_end, horizon) = store.map(|store| (store.end(), store.horizon())).unzip();
+    let (layers_end, horizon) = log.store().filter(|_| has_layers).and_then(|store| store.coverage()).unzip();
     // The node advances its applied LSN after it changes a shard, so a copied shard can be ahead of `whole()`.
     let whole = whole().max(shards.newest).max(horizon.unwrap_or_default());
     let ShardWriter { mut blocks, shards, entries, data_bytes, .. } = shards;

@@ -47,17 +47,20 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// `None` if `log` has no store. `progress` returns `None` while the state may have uncommitted records.
-    pub fn new(
+    /// `store` must be that of `log`. `progress` returns `None` while the state may have uncommitted records.
+    pub fn with_store(
         log: &Arc<ShardLog>,
+        store: &Arc<LayerStore>,
         progress: impl Fn() -> Option<Progress> + Send + Sync + 'static,
-    ) -> Option<Worker> {
-        Some(Worker {
+    ) -> Worker {
+        let is_own = log.store().is_some_and(|own| std::ptr::addr_eq(Arc::as_ptr(own), Arc::as_ptr(store)));
+        assert!(is_own, "the store belongs to another state");
+        Worker {
             log: log.clone(),
-            store: LayerStore::of(log)?,
+            store: store.clone(),
             progress: Box::new(progress),
             stop: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Continues in the background.

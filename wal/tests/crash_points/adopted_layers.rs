@@ -9,14 +9,15 @@ use super::*;
 
 /// A state with an entry at every 80th LSN up to 800, and layers in `dir` that end at `ends`.
 pub(super) fn evicted(dir: &Path, ends: &[u64], horizon: Lsn) -> Arc<ShardLog> {
-    let log = Arc::new(ShardLog::with_store(LayerStore::empty(dir, Default::default())));
+    let store = LayerStore::empty(dir, Default::default());
+    let log = Arc::new(ShardLog::with_store(store.clone()));
     log.record(Lsn::new(8), None).start_meta();
     for number in 0..10 {
         let (shard, seqno) = (ShardName::new("s").unwrap(), Seqno::new(number).unwrap());
         let record = AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data: "entry".into() }));
         record.apply_with(log.record(Lsn::new(80 * (number + 1)), Some(1))).unwrap();
     }
-    let worker = Worker::new(&log, move || Some(Progress::new(horizon, horizon, horizon))).unwrap();
+    let worker = Worker::with_store(&log, &store, move || Some(Progress::new(horizon, horizon, horizon)));
     ends.iter().for_each(|end| assert!(worker.evict_to(Lsn::new(*end)).unwrap()));
     log
 }
@@ -42,7 +43,9 @@ fn adopt_with_layers(disk: Disk) {
     check_every_crash(disk, prepare, change, |dir, before, has_returned| {
         let after = Opened::of(dir);
         if has_returned || after.checkpoint.is_some() {
-            assert_eq!(DataDir::open(dir).unwrap().load_checkpoint().unwrap().0.entries(), 10);
+            #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
+            let (log, _) = DataDir::open(dir).unwrap().load_checkpoint().unwrap();
+            assert_eq!(log.entries(), 10);
         } else {
             assert_eq!(
                 (&after, LayerStore::open(dir, Default::default()).unwrap().horizon()),

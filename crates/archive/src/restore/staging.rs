@@ -46,7 +46,7 @@ impl Staging {
             // H5 needs no waiting: the layers are installed only with a checkpoint that has reached their horizons.
             Some(Progress::new(applied, applied.max(whole), applied.max(whole)))
         };
-        let worker = Worker::new(&state, progress).expect("the state has a store");
+        let worker = Worker::with_store(&state, &store, progress);
         Ok(Staging { path, state, store, worker, applied })
     }
 

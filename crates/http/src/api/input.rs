@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use bytes::Bytes;
 use headwater_node::memory::{Account, BufferCharge};
-use headwater_node::{offload, pace};
+use headwater_node::{pace, unblock};
 use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -83,7 +83,7 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for Document<T> {
     ) -> Result<(Self, Option<BufferCharge>)> {
         let (text, mut charge) = collect(body, account, 2 * entry_bytes_max + SYNTAX_BYTES_MAX).await?;
         let mut parse = || parse(&text, &mut charge);
-        let value = if text.len() > INLINE_BYTES_MAX { offload(parse).await } else { parse() }?;
+        let value = if text.len() > INLINE_BYTES_MAX { unblock(parse).await } else { parse() }?;
         Ok((Document(value), Some(charge)))
     }
 

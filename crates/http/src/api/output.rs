@@ -11,7 +11,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use headwater_node::memory::{Account, BufferCharge};
-use headwater_node::{offload, pace};
+use headwater_node::{pace, unblock};
 use headwater_protocol::{Error, Seqno};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -162,7 +162,7 @@ impl Encoder {
             is_forced: self.is_forced,
         };
         out.grow(if is_large { 2 * UNCHARGED_BYTES } else { bytes })?;
-        let written = if is_large { Box::pin(offload(|| write(&mut out))).await } else { write(&mut out) };
+        let written = if is_large { Box::pin(unblock(|| write(&mut out))).await } else { write(&mut out) };
         written.map_err(|error| {
             error.downcast::<Error>().map_or_else(|_| ApiError::unexpected_reply(), Into::into)
         })?;

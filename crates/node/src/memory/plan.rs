@@ -19,7 +19,7 @@ const BASE_RESIDENT: u64 = 24 * MIB;
 /// The stacks of the threads outside the session runtime.
 const OTHER_STACKS: u64 = 16 * MIB;
 /// The session runtime's threads for blocking calls, whose stacks are as large as those of its workers. Flushes and
-/// offloaded work need two or three; the rest covers the small stacks of the control and listener runtimes.
+/// `unblock` need two or three; the rest covers the small stacks of the control and listener runtimes.
 const BLOCKING_THREADS: u64 = 4;
 /// The memory for archive objects that are being uploaded or downloaded.
 const ARCHIVE_BUFFERS: u64 = 32 * MIB;

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_with_metadata_are_charged_and_offloaded() {
+    fn messages_with_metadata_are_charged_and_count_as_large() {
         let (shard, lsn) = (ShardName::new("a-name-of-some-length").unwrap(), Lsn::new(8));
         let shards = vec![shard.clone(); 4000];
         assert!(is_costly(&with_meta(v2::Request::Heads {

@@ -9,7 +9,7 @@ use headwater_shard_log::query::page;
 use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, View, Whole};
 
 use crate::memory::Account;
-use crate::pace::offload_detached;
+use crate::pace::unblock_detached;
 use crate::request::read::{SHORT_SHARDS, loading};
 use crate::{Prefix, Reply, next_slice};
 
@@ -159,7 +159,7 @@ pub fn stream_changes(
         };
         if waiting > LISTED_MAX {
             let _exclusive = account.exclusive().await;
-            return offload_detached(move || step(log.blocking_view(), CHANGES_MAX)).await;
+            return unblock_detached(move || step(log.blocking_view(), CHANGES_MAX)).await;
         }
         if waiting > SHORT_SHARDS.into() {
             next_slice().await;
@@ -182,7 +182,7 @@ mod tests {
     fn create(log: &ShardLog, shards: std::ops::Range<u32>, lsn: u64) {
         let name = |n| ShardName::new(&format!("p/{n}")).unwrap();
         let steps = shards.map(|n| Step::adding(StepKind::Append, name(n), Seqno::ZERO, Bytes::new()));
-        log.apply_commit(steps.collect(), Lsn::new(lsn)).unwrap();
+        log.record(Lsn::new(lsn), None).commit(steps.collect()).unwrap();
     }
 
     fn start(log: &Arc<ShardLog>, account: &Account) -> BoxStream<'static, Reply> {

@@ -17,7 +17,7 @@ use headwater_shard_log::query::{HeadsQuery, ListQuery, NamesQuery, Range, Range
 use headwater_shard_log::{AsyncLog, Query, View, Whole};
 
 use crate::memory::Account;
-use crate::pace::offload_detached;
+use crate::pace::unblock_detached;
 use crate::reserved::policies::Policies;
 use crate::{Found, Handled, Lookup, LookupQuery, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
@@ -25,7 +25,7 @@ use entries::SlicedRead;
 
 /// A read of more shards takes longer than a slice, so it first yields to the thread's other tasks.
 pub(crate) const SHORT_SHARDS: u32 = 256;
-/// A read of more shards is offloaded.
+/// A read of more shards runs in `unblock`.
 const INLINE_SHARDS_MAX: u32 = 1024;
 
 /// What reads need of a role: it decides when its state is current for a lookup.
@@ -211,7 +211,7 @@ impl Read {
         let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
         let meta_bytes = if matches!(self, Read::HeadsWithMeta { .. }) { PackedMeta::BYTES } else { 0 };
         charge.raise_to(u64::from(shards) * (size_of::<Option<ShardInfo>>() + meta_bytes) as u64)?;
-        offload_detached(move || self.read_at_once(log.blocking_view(), barrier)).await.ok_or(Error::Stopping)
+        unblock_detached(move || self.read_at_once(log.blocking_view(), barrier)).await.ok_or(Error::Stopping)
     }
 
     /// Reads without yielding. The log must contain every record up to `barrier`.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_node::memory::{BufferCharge, Memory};
-use headwater_node::offload;
 use headwater_node::reserved::catalog::{OBJECT_BYTES, Unreadable, objects_max};
+use headwater_node::unblock;
 use headwater_protocol::{Entry, Seqno};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::{Catalog, Digest, format};
-use crate::cost::offload_if;
+use crate::cost::unblock_if;
 use crate::error::SqlError;
 
 /// Decoding or dropping a catalog with more JSON would delay other sessions.
@@ -37,7 +37,7 @@ impl Version {
 
     pub(crate) async fn digest(&self) -> Arc<Digest> {
         let is_large = self.catalog.objects > ENCODED_OBJECTS_MAX;
-        self.digest.get_or_init(|| offload_if(is_large, || Arc::new(Digest::of(&self.catalog)))).await.clone()
+        self.digest.get_or_init(|| unblock_if(is_large, || Arc::new(Digest::of(&self.catalog)))).await.clone()
     }
 
     /// Takes constant time: reads share the stored bytes, whose address cannot be reused while `self` has them.
@@ -113,7 +113,7 @@ impl SharedCatalog {
             *self.newest.lock() = Some(version.clone());
             Ok(Some(version))
         };
-        if work > DECODED_BYTES_MAX { offload(replace).await } else { replace() }
+        if work > DECODED_BYTES_MAX { unblock(replace).await } else { replace() }
     }
 
     /// Encodes a catalog that is about to be committed. Also returns whether it has format 2.
@@ -132,7 +132,7 @@ impl SharedCatalog {
             let _failed = self.proposed.lock().replace((json.clone(), catalog));
             (json, is_format_2)
         };
-        Ok(if is_large { offload(encode).await } else { encode() })
+        Ok(if is_large { unblock(encode).await } else { encode() })
     }
 
     /// Every session needs the catalog, so the charge cannot be refused. It is capped, so that it cannot lock

@@ -10,7 +10,7 @@ use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
 use super::row::Message;
 use super::{Connection, Failure};
 use crate::copy::Decoder;
-use crate::cost::{Charged, INLINE_BYTES_MAX, offload_if};
+use crate::cost::{Charged, INLINE_BYTES_MAX, unblock_if};
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::rows::Rows;
@@ -55,7 +55,7 @@ impl Connection {
                 PgWireFrontendMessage::CopyData(part) => {
                     for step in part.data.chunks(STEP_BYTES) {
                         let ends_long_line = decoder.line_bytes() > INLINE_BYTES_MAX && step.contains(&b'\n');
-                        offload_if(ends_long_line, || decoder.push(step)).await?;
+                        unblock_if(ends_long_line, || decoder.push(step)).await?;
                         // This also covers decoding the incomplete line, in a later step.
                         charge.raise_to(decoder.peak_bytes() as u64).map_err(SqlError::from)?;
                         pace().await;
@@ -63,7 +63,7 @@ impl Connection {
                 }
                 PgWireFrontendMessage::CopyDone(_) => {
                     let is_large = decoder.line_bytes() > INLINE_BYTES_MAX;
-                    let (records, bytes) = offload_if(is_large, || decoder.finish()).await?;
+                    let (records, bytes) = unblock_if(is_large, || decoder.finish()).await?;
                     charge.set(bytes as u64);
                     return Ok(Charged::new(records, charge));
                 }

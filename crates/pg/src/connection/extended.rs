@@ -13,7 +13,7 @@ use pgwire::messages::response::{EmptyQueryResponse, TransactionStatus};
 
 use super::output::{described, tag_of};
 use super::{Connection, Failure};
-use crate::cost::{ALLOCATION_BYTES, Charged, INLINE_BYTES_MAX, charge_statement, offload_if};
+use crate::cost::{ALLOCATION_BYTES, Charged, INLINE_BYTES_MAX, charge_statement, unblock_if};
 use crate::error::{SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::parse::Script;
@@ -97,7 +97,7 @@ impl Connection {
         };
         // Copying and decoding hexadecimal are several times as fast as tokenizing.
         let is_large = bytes + kinds.len() * ALLOCATION_BYTES > 4 * INLINE_BYTES_MAX;
-        let parameters = Charged::new(offload_if(is_large, decode).await?, charge);
+        let parameters = Charged::new(unblock_if(is_large, decode).await?, charge);
         let columns = prepared.as_ref().and_then(|prepared| prepared.columns.as_ref()).map_or(0, Vec::len);
         let formats = (0..columns).map(|place| Format::at(&message.result_column_format_codes, place));
         let formats = formats.collect::<Result<_, _>>()?;

@@ -13,10 +13,10 @@ use headwater_node::pace;
 use headwater_security::Role;
 
 use super::{Executor, Groups, Outcome};
-use crate::cost::offload_if;
+use crate::cost::unblock_if;
 use crate::error::{SqlError, sqlstate};
 use crate::hidden::{HiddenSelection, Input, LSN, STEP};
-use crate::node::History;
+use crate::node::LogInstance;
 use crate::rows::{Cursor, HiddenTotals, Reading, Rows, SCAN_ROWS, Sorter, Stream, Totals};
 use crate::scalar::{Arguments, Scalar, aggregate};
 use crate::statement::{Grouping, Order, Select, SortKey};
@@ -30,7 +30,7 @@ struct Query<'a> {
     limit: u64,
     groups: Groups,
     hidden: Option<HiddenSelection>,
-    history: History,
+    instance: LogInstance,
 }
 
 impl Executor<'_> {
@@ -44,9 +44,9 @@ impl Executor<'_> {
         let limit = limit(select, self.arguments)?;
         let selection = select.filter.evaluate(self.arguments)?;
         let hidden = select.filter.hidden.evaluate(self.arguments)?;
-        let history = History::of(self.node);
+        let instance = LogInstance::of(self.node);
         let groups = self.groups(table, selection, Role::Reader).await?;
-        let mut query = Query { table, select, limit, groups, hidden, history };
+        let mut query = Query { table, select, limit, groups, hidden, instance };
         let with_data = uses(select, |column| column == DATA);
         let reading = Reading { with_data, with_meta: select.with_meta, ..Reading::default() };
         let rows = match select.order {
@@ -61,7 +61,7 @@ impl Executor<'_> {
                 };
                 let cursor = self.bounds(&mut query, reading).await?;
                 let (outputs, arguments) = (select.outputs.scalars.clone(), self.arguments.to_vec());
-                let stream = Stream { cursor, history: query.history, outputs, arguments, limit };
+                let stream = Stream { cursor, instance: query.instance, outputs, arguments, limit };
                 Rows::streamed(stream, self.node, rows_max, query.groups.pin()).await?
             }
             _ => self.sorted(&mut query, reading).await?,
@@ -114,7 +114,7 @@ impl Executor<'_> {
                     && let Some(row) = self.next_match(query, &mut cursor, wanted).await?
                 {
                     wanted -= 1;
-                    offload_if(sorter.is_costly(&row), || sorter.push(&row)).await?;
+                    unblock_if(sorter.is_costly(&row), || sorter.push(&row)).await?;
                 }
                 if cursor.rows() > 0 {
                     cursor = Cursor::new(table, reading, &account);
@@ -131,7 +131,7 @@ impl Executor<'_> {
             }
         }
         self.finish(&mut query.groups).await?;
-        query.history.check(self.node)?;
+        query.instance.check(self.node)?;
         if select.grouping == Grouping::All {
             push_totals(&mut sorter, &mut totals)?;
         }
@@ -173,11 +173,11 @@ impl Executor<'_> {
 
     /// The inclusive range of a group's seqnos that can match.
     async fn seqnos(&mut self, query: &Query<'_>, group: &Group) -> Result<Option<(i64, i64)>, SqlError> {
-        let Query { table, groups, history, .. } = query;
+        let Query { table, groups, instance, .. } = query;
         let Some(hidden) = &query.hidden else { return Ok(Some(groups.range)) };
         // The search relies on bounds from the same log.
-        history.check(self.node)?;
-        hidden.seqnos(self.node, group, table.shape, groups.range, history, groups.pin()).await
+        instance.check(self.node)?;
+        hidden.seqnos(self.node, group, table.shape, groups.range, instance, groups.pin()).await
     }
 
     /// The cursor's next row that meets the conditions on hidden columns.

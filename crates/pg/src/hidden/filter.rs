@@ -9,7 +9,7 @@ use headwater_shard_log::Pin;
 
 use super::{COLUMNS, LSN};
 use crate::error::SqlError;
-use crate::node::{History, Node, seqno_of};
+use crate::node::{LogInstance, Node, seqno_of};
 use crate::scalar::{Arguments, Scalar};
 use crate::table::Shape;
 use crate::transaction::Group;
@@ -83,7 +83,7 @@ impl HiddenSelection {
         group: &Group,
         shape: Shape,
         range: (i64, i64),
-        history: &History,
+        instance: &LogInstance,
         pin: Option<&Pin>,
     ) -> Result<Option<(i64, i64)>, SqlError> {
         if self.selects_null {
@@ -98,10 +98,10 @@ impl HiddenSelection {
         let shard = &group.entries.shard;
         // Both bounds that are searched for lie between 0 and `newest`.
         let lsn = |bound: i128| Lsn::new(bound as u64);
-        let below = history.last_up_to(node, shard, (first, last), lsn(from - 1)).await?;
+        let below = instance.last_up_to(node, shard, (first, last), lsn(from - 1)).await?;
         let end = match below {
             Some(below) if below < last && to < newest => {
-                history.last_up_to(node, shard, (below + 1, last), lsn(to)).await?
+                instance.last_up_to(node, shard, (below + 1, last), lsn(to)).await?
             }
             _ => Some(last),
         };

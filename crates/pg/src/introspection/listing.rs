@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use headwater_node::memory::Account;
-use headwater_node::offload;
+use headwater_node::unblock;
 use pgwire::api::Type;
 
 use super::filter::{Filter, Test};
@@ -95,7 +95,7 @@ impl Listing {
         let select = || self.select(inventory, parameters);
         let is_large =
             size > INLINE_ENTRIES_MAX || self.filters.len() + self.order.len() > INLINE_CLAUSES_MAX;
-        let objects = if has_pattern || is_large { offload(select).await } else { select() }?;
+        let objects = if has_pattern || is_large { unblock(select).await } else { select() }?;
         let fields = SOURCES[self.source].fields;
         let row = |object: Object| self.outputs.iter().map(|field| fields[*field].1.of(&object)).collect();
         Rows::listed(objects.into_iter().map(row), account).await

@@ -5,7 +5,7 @@
 //!
 //! Invariant: a write goes only to an RW whose log continues the one from which its transaction has read. After a
 //! failover that lost writes, the same seqnos could otherwise stand for other entries. The node has kept that log
-//! ([`History`]), an RW accepts only an RO whose log it continues (E1), and no other epoch's RW gets the write.
+//! ([`LogInstance`]), an RW accepts only an RO whose log it continues (E1), and no other epoch's RW gets the write.
 
 use std::time::Instant;
 
@@ -15,15 +15,15 @@ use headwater_node::{Reply, WriteTarget};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::{CommitMode, Error, ErrorKind, Lsn};
 
-use super::{History, Node};
+use super::{LogInstance, Node};
 use crate::error::{SqlError, sqlstate};
 
 /// What a session remembers for its forwarded writes.
 #[derive(Default)]
 pub(super) struct Forwarding {
     /// The log on which the last write was based.
-    history: History,
-    /// Whether the current transaction is based on `history` too.
+    instance: LogInstance,
+    /// Whether the current transaction is based on `instance` too.
     is_bound: bool,
     /// The highest LSN in a response to a write. This node may not have applied it, even if it was the RW then.
     pub(super) written: Lsn,
@@ -47,8 +47,8 @@ impl Node {
             return Ok(());
         };
         Box::pin(self.target(forwarder, self.deadline(Instant::now()))).await?;
-        if self.forwarding.history.check(self).is_err() {
-            self.forwarding.history = History::of(self);
+        if self.forwarding.instance.check(self).is_err() {
+            self.forwarding.instance = LogInstance::of(self);
         }
         self.forwarding.is_bound = true;
         Ok(())
@@ -70,7 +70,7 @@ impl Node {
             let target = self.target(forwarder, deadline).await?;
             let write = self.admit(copy_within_charge(&mut commit), mode).await?;
             // Checked last, so that the target is that of the same log.
-            self.forwarding.history.check(self)?;
+            self.forwarding.instance.check(self)?;
             let reply = match target.upstream {
                 None => self.write_here(write).await?,
                 Some((_, epoch)) => {

@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 use headwater_protocol::{Consistency, Lsn, Seqno, ShardName};
 use headwater_shard_log::Shard;
 
-use super::{History, Node, State, number_of, seqno_of};
+use super::{LogInstance, Node, State, number_of, seqno_of};
 use crate::error::SqlError;
 
-impl History {
+impl LogInstance {
     /// A live shard's state at `lsn`. `None` if that is lost: see [`Shard::at`].
     pub(crate) async fn state_at(
         &self,

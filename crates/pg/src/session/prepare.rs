@@ -7,7 +7,7 @@ use pgwire::api::Type;
 use sqlparser::ast;
 
 use super::Session;
-use crate::cost::{ALLOCATION_BYTES, Charged, charge_statement, offload_if};
+use crate::cost::{ALLOCATION_BYTES, Charged, charge_statement, unblock_if};
 use crate::error::SqlError;
 use crate::hidden::HIDDEN;
 use crate::parse::{Parsed, Tree};
@@ -103,10 +103,10 @@ impl Session {
             self.check_not_failed()?;
         }
         self.node.start_statement(&self.settings);
-        let matched = |target| offload_if(tree.is_large(), move || matched(tree, target, declared));
+        let matched = |target| unblock_if(tree.is_large(), move || matched(tree, target, declared));
         // Finding the table of any other statement copies parts of its tree.
         let is_slow = tree.is_large() && !matches!(*tree.statement, ast::Statement::Insert(_));
-        let Some((name, writes)) = offload_if(is_slow, || statement::target(&tree.statement)).await? else {
+        let Some((name, writes)) = unblock_if(is_slow, || statement::target(&tree.statement)).await? else {
             return matched(None).await;
         };
         // Running the statement finds out if the native table was dropped.

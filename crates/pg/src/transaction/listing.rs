@@ -97,7 +97,7 @@ impl Listing {
                 for pages in std::iter::once(&mut self.entries).chain(&mut self.markers) {
                     pages.read(node, &self.pinned, transaction).await?;
                 }
-                self.pinned.history.check(node)?;
+                self.pinned.instance.check(node)?;
                 self.held.resize(self.bytes())?;
                 pace().await;
             }

@@ -8,7 +8,7 @@ use headwater_shard_log::Pin;
 
 use super::Transaction;
 use crate::error::SqlError;
-use crate::node::{History, Node, State};
+use crate::node::{LogInstance, Node, State};
 use crate::rows::Held;
 
 /// The limit on one statement's before-images.
@@ -18,13 +18,13 @@ pub(crate) struct Pinned {
     pub(super) lsn: Lsn,
     pub(super) pin: Option<Pin>,
     /// The log that all responses must come from.
-    pub(super) history: History,
+    pub(super) instance: LogInstance,
 }
 
 impl Pinned {
     /// The transaction's snapshot, if it has one. A single request needs no images.
     pub(crate) fn at_snapshot(transaction: &Transaction) -> Option<Pinned> {
-        Some(Pinned { lsn: transaction.snapshot?, pin: None, history: transaction.history.clone() })
+        Some(Pinned { lsn: transaction.snapshot?, pin: None, instance: transaction.instance.clone() })
     }
 
     /// Pins the shards that `selects` accepts. The account pays for each image before it is saved.
@@ -34,9 +34,9 @@ impl Pinned {
         level: Consistency,
         selects: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<Pinned, SqlError> {
-        let history =
-            if transaction.has_snapshot() { transaction.history.clone() } else { History::of(node) };
-        let log = history.log();
+        let instance =
+            if transaction.has_snapshot() { transaction.instance.clone() } else { LogInstance::of(node) };
+        let log = instance.log();
         let loads = log.as_ref().map(|log| log.loads());
         let (_, barrier) = node.states(&[], transaction.snapshot.map_or(level, Consistency::AtLeast)).await?;
         // The other half is for the statement's pages and rows.
@@ -49,7 +49,7 @@ impl Pinned {
         // The barrier shows that the log is at one LSN, unless a checkpoint has been loaded since.
         let pin = pin.filter(|_| log.as_ref().map(|log| log.loads()) == loads);
         let lsn = transaction.snapshot.unwrap_or(pin.as_ref().map_or(barrier, |pin| pin.lsn().max(barrier)));
-        Ok(Pinned { lsn, pin, history })
+        Ok(Pinned { lsn, pin, instance })
     }
 
     /// A shard's pinned state. Returns `now` if that is lost, or if the transaction's snapshot remembers it.
@@ -63,7 +63,7 @@ impl Pinned {
         if now.lsn() <= self.lsn || transaction.has_snapshot() && transaction.seen.contains_key(shard) {
             return Ok(now);
         }
-        let earlier = self.history.state_at(node, shard, self.lsn).await?;
+        let earlier = self.instance.state_at(node, shard, self.lsn).await?;
         // The pin can be later than a transaction's snapshot. The state's own LSN then shows whether it is too new.
         Ok(earlier.or_else(|| State::earlier(self.pin.as_ref()?.before(shard)?)).unwrap_or(now))
     }

@@ -9,7 +9,7 @@ use headwater_protocol::{Consistency, Lsn, ShardName};
 use super::pinned::Pinned;
 use super::{Transaction, View};
 use crate::error::SqlError;
-use crate::node::{History, Node, State};
+use crate::node::{LogInstance, Node, State};
 use crate::rows::Held;
 use crate::settings::Isolation;
 use crate::table::{MARKER, Shape, covers, marker_of};
@@ -63,22 +63,22 @@ impl Transaction {
         level: Consistency,
     ) -> Result<(), SqlError> {
         if self.isolation != Isolation::ReadCommitted && self.snapshot.is_none() {
-            let history = History::of(node);
+            let instance = LogInstance::of(node);
             let (_, lsn) = node.states(&[], level).await?;
-            history.check(node)?;
+            instance.check(node)?;
             let (catalog, written) = node.load_version(Consistency::AtLeast(lsn), true).await?;
-            history.check(node)?;
+            instance.check(node)?;
             let tables = catalog.digest().await;
             self.read_charge.get_or_insert_with(|| Held::new(&node.account)).add(tables.bytes())?;
             // The snapshot includes any DDL that committed between the two reads.
-            (self.snapshot, self.history, self.tables) = (Some(lsn.max(written)), history, Some(tables));
+            (self.snapshot, self.instance, self.tables) = (Some(lsn.max(written)), instance, Some(tables));
         }
         Ok(())
     }
 
     /// Fails if the node has replaced the log of the snapshot.
     pub(crate) fn check_history(&self, node: &Node) -> Result<(), SqlError> {
-        self.snapshot.map_or(Ok(()), |_| self.history.check(node))
+        self.snapshot.map_or(Ok(()), |_| self.instance.check(node))
     }
 
     /// Reads the groups with these keys and shards, in the same order; with `pinned`, as of its LSN.
@@ -102,7 +102,7 @@ impl Transaction {
         let (states, mut lsn) =
             node.states(&names, self.snapshot.map_or(level, Consistency::AtLeast)).await?;
         if let Some(pinned) = pinned {
-            pinned.history.check(node)?;
+            pinned.instance.check(node)?;
             lsn = pinned.lsn;
         } else {
             self.check_history(node)?;

@@ -5,7 +5,7 @@ use headwater_node::memory::{Account, BufferCharge};
 use pgwire::error::PgWireResult;
 use pgwire::messages::{DecodeContext, PgWireFrontendMessage, ProtocolVersion};
 
-use crate::cost::{Charged, offload_if};
+use crate::cost::{Charged, unblock_if};
 use crate::error::{SqlError, sqlstate};
 
 /// The size of the buffer that the connection's fixed share covers. A longer message gets its own.
@@ -121,12 +121,12 @@ impl Input {
         };
         if long.arrived.len() == long.total {
             let is_large = long.total > STEP_BYTES && long.has_long_strings();
-            return offload_if(is_large, || long.decode(&self.context)).await;
+            return unblock_if(is_large, || long.decode(&self.context)).await;
         }
         // Growing may copy the buffer. It stays in `self` meanwhile, so that a cancellation loses nothing.
         let is_large = long.arrived.len() == long.arrived.capacity() && long.arrived.len() > 4 * STEP_BYTES;
         let long = self.long.insert(long);
-        let why = offload_if(is_large, || long.grow()).await.err()?;
+        let why = unblock_if(is_large, || long.grow()).await.err()?;
         let Long { kind, arrived, total, .. } = self.long.take()?;
         self.skipped = total - arrived.len();
         Some(Incoming::Refused(kind, why))

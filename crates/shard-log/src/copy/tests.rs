@@ -22,7 +22,7 @@ fn source() -> ShardLog {
         remove(StepKind::Delete, "c", 0),
     ]);
     let log = ShardLog::new();
-    log.apply_commit(steps, Lsn::new(1)).unwrap();
+    log.record(Lsn::new(1), None).commit(steps).unwrap();
     log
 }
 
@@ -53,12 +53,12 @@ fn replay_makes_a_copy_equal_whenever_a_change_interrupts_it() {
             let (log, mut due) = (source(), Some(change.clone()));
             let mut out = Observed(Vec::new(), |written| {
                 if let Some(change) = due.take_if(|_| written >= at) {
-                    log.apply_commit(change, Lsn::new(2)).unwrap();
+                    log.record(Lsn::new(2), None).commit(change).unwrap();
                 }
             });
             write(&log, &Selection::new(vec![String::new()], None), &mut out, || Lsn::new(2)).unwrap();
             let (copy, consistency_point) = read(&mut &out.0[..], u64::MAX).unwrap();
-            copy.replay_commit(change.clone(), consistency_point).unwrap();
+            copy.record(consistency_point, None).replaying().commit(change.clone()).unwrap();
             assert_eq!(copy.digest(), log.digest(), "{change:?} after {at} bytes");
         }
     }

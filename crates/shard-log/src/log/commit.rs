@@ -17,7 +17,9 @@ use crate::step::{Step, StepKind};
 const LOCKED_STEPS_MAX: usize = 256;
 
 impl RecordApplier<'_> {
-    /// Applies the steps of a commit, as [`ShardLog::apply_commit`] describes.
+    /// Applies the steps of a commit, in order.
+    ///
+    /// After an error some steps may have been applied. The log is corrupt, and the state must be discarded.
     pub fn commit(self, mut steps: Vec<Step>) -> Result<(), Violation> {
         // W11: a step keeps its number if replay skips earlier ones.
         let (mut metas, mut number) = (Vec::with_capacity(steps.len()), 0u16);
@@ -32,13 +34,6 @@ impl RecordApplier<'_> {
 }
 
 impl ShardLog {
-    /// Applies the steps of a commit whose record ends at `lsn`, in order. Call it like [`ShardLog::apply`].
-    ///
-    /// After an error some steps may have been applied. The log is corrupt, and the state must be discarded.
-    pub fn apply_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
-        self.record(lsn, None).commit(steps)
-    }
-
     fn apply_steps(&self, steps: Vec<Step>, metas: Vec<PackedMeta>, lsn: Lsn) -> Result<(), Violation> {
         self.has_commits.store(true, Ordering::SeqCst);
         let hashes: Vec<u64> = steps.iter().map(|step| hash_of(step.shard.as_str())).collect();
@@ -88,12 +83,6 @@ impl ShardLog {
         for hashes in hashes.chunk_by(|a, b| self.index(*a) == self.index(*b)) {
             self.map(hashes[0]).write().fence(hashes);
         }
-    }
-
-    /// Like [`ShardLog::apply_commit`], for a state loaded from a checkpoint. Skips the steps of the shards
-    /// that are already at `lsn` or later.
-    pub fn replay_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
-        self.record(lsn, None).replaying().commit(steps)
     }
 
     /// Installs a checkpoint's tombstone, unless the shard is already at `lsn` or later. Call it from the
@@ -217,7 +206,7 @@ mod tests {
                 let seqno = Seqno::new(round).unwrap();
                 let append =
                     |name: &ShardName| Step::adding(StepKind::Append, name.clone(), seqno, Bytes::new());
-                log.apply_commit(names.iter().map(append).collect(), Lsn::new(round)).unwrap();
+                log.record(Lsn::new(round), None).commit(names.iter().map(append).collect()).unwrap();
             }
             is_done.store(true, Ordering::Relaxed);
         });

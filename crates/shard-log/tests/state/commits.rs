@@ -39,11 +39,9 @@ fn w9_no_reader_sees_a_part_of_a_commit() {
     thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for n in 0..COMMITS {
-                log.apply_commit(
-                    shards.iter().map(|shard| append(shard, n)).collect(),
-                    Lsn::new(8 * (n + 1)),
-                )
-                .unwrap();
+                log.record(Lsn::new(8 * (n + 1)), None)
+                    .commit(shards.iter().map(|shard| append(shard, n)).collect())
+                    .unwrap();
             }
         });
         while !writer.is_finished() {
@@ -65,8 +63,8 @@ fn w9_no_reader_sees_a_part_of_a_commit() {
 fn w10_a_tombstone_accepts_only_a_recreation_above_its_head() {
     let deleted = || {
         let log = ShardLog::new();
-        log.apply_commit(vec![append("a", 0), append("a", 1), append("b", 0)], Lsn::new(8)).unwrap();
-        log.apply_commit(vec![remove(StepKind::Delete, "a", 0, 1)], Lsn::new(16)).unwrap();
+        log.record(Lsn::new(8), None).commit(vec![append("a", 0), append("a", 1), append("b", 0)]).unwrap();
+        log.record(Lsn::new(16), None).commit(vec![remove(StepKind::Delete, "a", 0, 1)]).unwrap();
         log
     };
     let log = deleted();
@@ -88,7 +86,7 @@ fn w10_a_tombstone_accepts_only_a_recreation_above_its_head() {
         remove(StepKind::Truncate, "b", 0, 0),
     ];
     for step in misfits {
-        assert!(deleted().apply_commit(vec![step.clone()], Lsn::new(24)).is_err(), "{step:?}");
+        assert!(deleted().record(Lsn::new(24), None).commit(vec![step.clone()]).is_err(), "{step:?}");
     }
     let steps = vec![
         add(StepKind::Recreate, "a", 7),
@@ -96,7 +94,7 @@ fn w10_a_tombstone_accepts_only_a_recreation_above_its_head() {
         append("a", 9),
         remove(StepKind::Truncate, "a", 7, 7),
     ];
-    log.apply_commit(steps, Lsn::new(24)).unwrap();
+    log.record(Lsn::new(24), None).commit(steps).unwrap();
     assert_eq!(info(&log, "a"), Some(ShardInfo::new(name("a"), seqno(8), seqno(9), Lsn::new(24), 6)));
     assert_eq!((log.len(), log.tombstones(), log.entries(), log.data_bytes()), (2, 0, 3, 9));
 }
@@ -105,16 +103,20 @@ fn w10_a_tombstone_accepts_only_a_recreation_above_its_head() {
 fn a_prefix_watch_notes_each_changed_shard_once_and_is_bounded() {
     let log = ShardLog::new();
     let watch = log.watch_prefix("p/");
-    log.apply_commit(vec![append("q", 0)], Lsn::new(8)).unwrap();
+    log.record(Lsn::new(8), None).commit(vec![append("q", 0)]).unwrap();
     assert!(watch.is_quiet());
-    log.apply_commit(vec![append("p/b", 0), append("p/a", 0), append("p/b", 1)], Lsn::new(16)).unwrap();
+    log.record(Lsn::new(16), None)
+        .commit(vec![append("p/b", 0), append("p/a", 0), append("p/b", 1)])
+        .unwrap();
     assert_eq!(watch.take(1), Some(vec![name("p/b")]));
     assert_eq!(watch.take(9), Some(vec![name("p/a")]));
     log.apply(Change::Truncate { shard: name("p/b"), cut: seqno(1) }, Lsn::new(24)).unwrap();
     log.install_tombstone(name("p/a"), seqno(0), Lsn::new(32));
     assert_eq!(watch.take(9), Some(vec![name("p/a"), name("p/b")]));
 
-    log.apply_commit((0..=100_000).map(|n| append(&format!("p/{n}"), 0)).collect(), Lsn::new(40)).unwrap();
+    log.record(Lsn::new(40), None)
+        .commit((0..=100_000).map(|n| append(&format!("p/{n}"), 0)).collect())
+        .unwrap();
     assert!(!watch.is_quiet());
     assert_eq!(watch.take(9), None);
     assert!(watch.is_quiet());
@@ -125,6 +127,9 @@ fn replaying_older_changes_does_not_lower_a_snapshots_lsn() {
     let log = ShardLog::new();
     log.install(name("copied late"), Seqno::ZERO, Lsn::new(800), [Bytes::new()].into());
     // Enough shards to share every map with it.
-    log.replay_commit((0..5000).map(|n| append(&n.to_string(), 0)).collect(), Lsn::new(8)).unwrap();
+    log.record(Lsn::new(8), None)
+        .replaying()
+        .commit((0..5000).map(|n| append(&n.to_string(), 0)).collect())
+        .unwrap();
     assert_eq!(log.snapshot().lsn(), Lsn::new(800));
 }

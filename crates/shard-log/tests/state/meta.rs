@@ -91,6 +91,6 @@ fn a_change_without_a_time_leaves_the_other_entries_their_metadata() {
     let entries = log.scan("s", Seqno::ZERO, 9, 9).unwrap().entries;
     let metas = log.read("s", |shard| Vec::from_iter(shard.metas(&entries))).unwrap();
     assert_eq!(Vec::from_iter(metas.iter().map(|meta| Some(meta.get()?.time_ms))), times);
-    log.apply_commit(steps(&log, 1), lsn(9)).unwrap();
+    log.record(lsn(9), None).commit(steps(&log, 1)).unwrap();
     assert_eq!(log.memory_bytes(), shard_memory(&name()) + entries_memory(1, 0));
 }

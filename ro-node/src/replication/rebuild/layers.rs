@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use headwater_attach::Peer;
-use headwater_layer_copy::{Access, FetchError, Fetcher, Source};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Welcome;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_replica::Held;
-use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging, Worker};
+use headwater_storage::{Access, FetchError, Fetcher, Source};
+use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging};
 use tracing::info;
 
 use super::{LOG_TARGET, RebuildError, Rebuilder};
@@ -33,7 +33,12 @@ impl Rebuilder<'_> {
 
     /// The layers with which a checkpoint in `dir` is loaded.
     pub(super) fn store(&self, dir: &Path) -> Result<Arc<LayerStore>, FetchError> {
-        Ok(LayerStore::of(&self.state.log).map_or_else(|| LayerStore::open(dir, Limits::default()), Ok)?)
+        Ok(self
+            .state
+            .storage
+            .layers()
+            .cloned()
+            .map_or_else(|| LayerStore::open(dir, Limits::default()), Ok)?)
     }
 
     /// Fetches the layers from the end of the node's own up to `end`.
@@ -101,9 +106,9 @@ impl Rebuilder<'_> {
     /// Writes the applied entries to a layer, and returns its end. The RW has lost some of them, so this node may have
     /// their only copy, which the checkpoint would replace.
     fn save_resident_entries(&self) -> Result<Lsn, FetchError> {
-        let (progress, log) = (crate::progress(self.state), &self.state.log);
+        let (progress, log) = (crate::storage::progress(self.state), &self.state.log);
         let has_meta = log.features().meta_since.is_some_and(|since| since <= progress.applied);
-        let Some(worker) = Worker::new(log, move || Some(progress)).filter(|_| has_meta) else {
+        let Some(worker) = self.state.storage.worker(move || Some(progress)).filter(|_| has_meta) else {
             return Ok(Lsn::ZERO);
         };
         worker.evict_to(progress.applied)?;

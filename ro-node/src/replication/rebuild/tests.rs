@@ -101,8 +101,9 @@ fn evicted_checkpoint(dir: &Path) -> (PathBuf, Arc<LayerStore>) {
     let shards = Arc::new(ShardLog::with_store(store.clone()));
     shards.record(Lsn::new(8), None).start_meta();
     log(1000).apply_all(&shards, Lsn::ZERO).unwrap();
-    let worker = Worker::new(&shards, move || Some(Progress::new(from.lsn, from.lsn, from.lsn)));
-    worker.unwrap().evict_to(from.lsn).unwrap();
+    let worker =
+        Worker::with_store(&shards, &store, move || Some(Progress::new(from.lsn, from.lsn, from.lsn)));
+    worker.evict_to(from.lsn).unwrap();
     checkpoint::write_quiescent(dir, &identity_of(&welcome()).metadata(from), &shards).unwrap();
     (checkpoint::list(dir).unwrap().remove(0).1, store)
 }
@@ -140,6 +141,7 @@ fn h3_the_horizons_of_adopted_layers_are_part_of_the_consistency_point() {
             (Rebuilder { state: &state, durable: Some(&durable), archive: None }, log(0));
         let plan = rebuilder.plan(target.path(), &file, &rw, &held).unwrap();
         let taken = rebuilder.install(target.path(), &file, plan, &rw, &mut held);
+        #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
         let (recovered, checkpoint) = durable.dir.load_checkpoint().unwrap();
         assert_eq!((recovered.entries(), checkpoint.unwrap().1), (1000, horizon));
         assert_eq!(matches!(taken, Err(RebuildError::Reload)), reloads);

@@ -103,11 +103,11 @@ fn a_deletion_during_the_write_is_completed_by_replay() {
             Step::adding(StepKind::Append, name("b"), Seqno::ZERO, "moved".into()),
         ];
         let info = write_with_change(dir.path(), &log, from, || {
-            log.apply_commit(steps.clone(), lsn(from)).unwrap();
+            log.record(lsn(from), None).commit(steps.clone()).unwrap();
         });
         assert_eq!((format_of(&info), info.whole), (2, lsn(from)));
         let loaded = load(&info.path).unwrap();
-        loaded.replay_commit(steps, lsn(from)).unwrap();
+        loaded.record(lsn(from), None).replaying().commit(steps).unwrap();
         expect_equal(&loaded, &log);
     }
 }

@@ -38,7 +38,7 @@ impl Node {
         let (store, applied) = (LayerStore::open(dir.path(), limits).unwrap(), Arc::new(AtomicU64::new(0)));
         let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
         let progress = move || Some(Lsn::new(position.load(SeqCst))).map(|lsn| Progress::new(lsn, lsn, lsn));
-        Node { worker: Worker::new(&log, progress).unwrap(), dir, log, store, applied }
+        Node { worker: Worker::with_store(&log, &store, progress), dir, log, store, applied }
     }
 
     fn apply(&self, steps: &[Step], numbers: std::ops::Range<usize>) {
@@ -261,7 +261,7 @@ fn assert_waits_for_the_log(node: &Node, last: usize, work: impl Fn(&Worker)) {
         let durable = last - 20 + next.fetch_add(1, SeqCst) as usize;
         Some(Progress::new(lsn(last - 5), lsn(last), lsn(durable)))
     };
-    work(&Worker::new(&node.log, progress).unwrap());
+    work(&Worker::with_store(&node.log, &node.store, progress));
     assert_eq!((flushed.load(SeqCst), node.store.horizon()), (21, lsn(last)));
 }
 
@@ -284,12 +284,12 @@ fn entries_that_are_ahead_of_the_replay_are_evicted_in_batches() {
     let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
     replay(&log, &workload(9, 500, u32::MAX).0, 0..500);
     let progress = move || Some(Progress::new(Lsn::new(position.load(SeqCst)), lsn(499), lsn(499)));
-    let worker = Worker::new(&log, progress).unwrap();
+    let worker = Worker::with_store(&log, &store, progress);
     for number in 0..500 {
         applied.store(lsn(number).get(), SeqCst);
         worker.evict_excess().unwrap();
     }
-    assert!(log.evicted().0 > 480 && store.layers().len() < 8, "{:?}", LayerStore::status(&log));
+    assert!(log.evicted().0 > 480 && store.layers().len() < 8, "{:?}", layers::status(&log, Some(&store)));
 }
 
 #[test]

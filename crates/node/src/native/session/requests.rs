@@ -19,7 +19,7 @@ use crate::pace::Sliced;
 use crate::request::gate::{Checked, UNCHARGED_BYTES};
 use crate::request::handled::unsupported;
 use crate::request::operation::Kind;
-use crate::{Admitted, Handled, Operation, Origin, Reply, Service, Write, offload, slice_is_over};
+use crate::{Admitted, Handled, Operation, Origin, Reply, Service, Write, slice_is_over, unblock};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_node::session::requests";
@@ -147,7 +147,7 @@ impl<S: Service> Session<S> {
             return Ok(());
         } else {
             self.service.settle(false);
-            Box::pin(offload(|| codec::decode(frame))).await
+            Box::pin(unblock(|| codec::decode(frame))).await
         };
         let (operation, deadline_ms) = match decoded {
             Ok((Message::Operation(operation), deadline_ms)) => (operation, deadline_ms),
@@ -300,7 +300,7 @@ impl<S: Service> Session<S> {
             self.output.push(id, reply);
         } else {
             self.service.settle(false);
-            Box::pin(offload(|| self.output.push(id, reply))).await;
+            Box::pin(unblock(|| self.output.push(id, reply))).await;
         }
     }
 

@@ -83,7 +83,7 @@ fn shard(number: usize) -> ShardName {
 fn create(log: &ShardLog, shards: usize) {
     let steps =
         (0..shards).map(|number| Step::adding(StepKind::Append, shard(number), Seqno::ZERO, Bytes::new()));
-    log.apply_commit(steps.collect(), Lsn::new(8)).unwrap();
+    log.record(Lsn::new(8), None).commit(steps.collect()).unwrap();
 }
 
 /// Starts a large commit, which pauses at its second step until the sender is used.

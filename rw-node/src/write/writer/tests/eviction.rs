@@ -2,7 +2,8 @@
 
 use headwater_node::memory::Plan;
 use headwater_protocol::commit::Commit;
-use headwater_wal::layers::{LayerStore, Limits, Maintenance, Worker};
+use headwater_storage::Storage;
+use headwater_wal::layers::{LayerStore, Limits, Maintenance};
 
 use super::*;
 
@@ -18,7 +19,7 @@ fn writer_with(entries: u64) -> (Unflushed, Maintenance) {
     plan.quota = QUOTA;
     test.writer = test.writer.with_memory(Memory::new(plan));
     (0..entries).for_each(|_| assert_eq!(append(&test.writer).basis, Basis::Record));
-    let maintenance = Worker::new(&test.log, || None).unwrap().spawn().unwrap();
+    let maintenance = Storage::of(&test.log).worker(|| None).unwrap().spawn().unwrap();
     (test, maintenance)
 }
 

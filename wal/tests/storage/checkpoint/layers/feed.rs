@@ -233,7 +233,7 @@ fn overlapping_layers_cause_no_repeat_and_a_search_reads_few_of_them() {
     let mut since = Cursor::after_lsn(lsn(FORMAT_RECORD));
     since.since_ms = 950;
     assert_eq!(read(&node.log, since, 1 << 20).0.len(), 50);
-    assert!(LayerStore::status(&node.log).unwrap().read_bytes < 20_000);
+    assert!(layers::status(&node.log, Some(&node.store)).unwrap().read_bytes < 20_000);
     assert_eq!(read(&node.log, Cursor::default(), 1 << 20), expected(&model(&steps)));
 }
 

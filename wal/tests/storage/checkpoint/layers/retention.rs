@@ -129,7 +129,7 @@ fn t2_a_wrong_time_removes_no_other_entry_and_is_read_only_once() {
         let mut next =
             fill_dated(&node, [50, 60, 1, 1, 1, 1, 9999, 70, 80, 90].map(|time| ("s".into(), time)));
         assert!(!is_evicted || node.worker.evict_to(lsn(next - 1)).unwrap());
-        let read_bytes = || LayerStore::status(&node.log).unwrap().read_bytes;
+        let read_bytes = || layers::status(&node.log, Some(&node.store)).unwrap().read_bytes;
         for (time, expected, valid_until) in [(50, 0, 51), (51, 1, 61), (75, 6, 10_000)] {
             enforce(&node, &mut next, expired_before(time)).unwrap();
             let read = read_bytes();

@@ -1,4 +1,4 @@
-//! Keeps reads that belong together within one history of the log.
+//! Keeps reads that belong together within one instance of the log.
 //!
 //! A node's log only moves forward, also through a promotion or a checkpoint's load. A node that may have to
 //! discard records, because it has stepped down or diverged, builds a new one.
@@ -11,20 +11,20 @@ use crate::error::SqlError;
 
 /// Identifies the node's log. It is weak, so that an idle session does not keep a replaced log in memory.
 #[derive(Clone, Default)]
-pub(crate) struct History(Option<WeakLog>);
+pub(crate) struct LogInstance(Option<WeakLog>);
 
-impl History {
-    pub(crate) fn of(node: &Node) -> History {
-        History(node.shared.current.log().as_ref().map(AsyncLog::downgrade))
+impl LogInstance {
+    pub(crate) fn of(node: &Node) -> LogInstance {
+        LogInstance(node.shared.current.log().as_ref().map(AsyncLog::downgrade))
     }
 
     pub(crate) fn log(&self) -> Option<AsyncLog> {
         self.0.as_ref()?.upgrade()
     }
 
-    /// Fails unless all responses since [`History::of`] have come from this log.
+    /// Fails unless all responses since [`LogInstance::of`] have come from this log.
     pub(crate) fn check(&self, node: &Node) -> Result<(), SqlError> {
-        if History::of(node).0 != self.0 {
+        if LogInstance::of(node).0 != self.0 {
             return Err(SqlError::moved(
                 "the snapshot is lost, because the node changed its role or reloaded its data",
             )

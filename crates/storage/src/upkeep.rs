@@ -13,6 +13,9 @@ use tracing::error;
 
 use crate::{LogPrefix, offload, repair};
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_layer_copy::upkeep";
+
 const STACK_BYTES: usize = 1 << 20;
 
 /// Returns what this node has committed, applied and flushed.
@@ -78,7 +81,7 @@ impl Drop for Upkeep {
         for thread in self.threads.drain(..) {
             thread.thread().unpark();
             if thread.join().is_err() {
-                error!("a history thread panicked");
+                error!(target: LOG_TARGET, "a history thread panicked");
             }
         }
     }

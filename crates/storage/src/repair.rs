@@ -16,6 +16,9 @@ use crate::fetch::unavailable;
 use crate::upkeep::Log;
 use crate::{Access, FetchError, Fetcher, LogPrefix, Source};
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_layer_copy::repair";
+
 /// The pause between two checks, which need no I/O. It doubles after each attempt that repairs nothing.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -114,7 +117,7 @@ impl Worker {
             }
         }
         if let Some(error) = failure {
-            warn!(%error, "cannot repair a history file; retrying");
+            warn!(target: LOG_TARGET, %error, "cannot repair a history file; retrying");
         }
         has_repaired
     }
@@ -140,7 +143,7 @@ impl Worker {
             return Err(unavailable(format!("the replacement needs this node's log to reach LSN {horizon}")));
         }
         self.store.repair(&layer, &fetched, &|| self.stop.is_stopped())?;
-        info!(%from, %to, "history file repaired");
+        info!(target: LOG_TARGET, %from, %to, "history file repaired");
         self.staging.retain(|name| name.to <= from || to < name.to)?;
         Ok(to)
     }

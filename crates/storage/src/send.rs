@@ -15,6 +15,9 @@ use tracing::{debug, warn};
 
 use crate::LogPrefix;
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_layer_copy::send";
+
 const THREADS_MAX: usize = 8;
 const STACK_BYTES: usize = 512 << 10;
 const MESSAGE_BYTES_MAX: u64 = 4096;
@@ -71,12 +74,12 @@ impl Sender {
                 let timeouts =
                     socket.set_read_timeout(Some(STEP_MAX)).and(socket.set_write_timeout(Some(STALL_MAX)));
                 if let Err(error) = timeouts.and_then(|()| run(&sender, &mut wire)) {
-                    debug!(%error, "history file transfer ended");
+                    debug!(target: LOG_TARGET, %error, "history file transfer ended");
                 }
                 drop(permit);
             });
         if let Err(error) = spawned {
-            warn!(%error, "cannot start a thread to send history files");
+            warn!(target: LOG_TARGET, %error, "cannot start a thread to send history files");
         }
     }
 

@@ -17,6 +17,9 @@ use super::client::{Client, not_found};
 use super::plan::{self, State};
 use crate::LogPrefix;
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_layer_copy::offload::pass";
+
 /// A pass starts no more work after this time, because its listing gets old.
 const PASS_MAX: Duration = Duration::from_secs(30);
 const PART_BYTES: u64 = 1 << 20;
@@ -131,7 +134,7 @@ impl Passes {
             }
         }
         self.store.offload(layer, &verified)?;
-        debug!(file = %layer.name, "history file offloaded");
+        debug!(target: LOG_TARGET, file = %layer.name, "history file offloaded");
         Ok(())
     }
 
@@ -168,7 +171,7 @@ impl Passes {
             }
             self.store.repair(layer, &[Layer::at(staging.dir(), layer.name)?], &|| false)?;
             if left == copy.bytes {
-                info!("the offloaded history files are back on the disk");
+                info!(target: LOG_TARGET, "the offloaded history files are back on the disk");
             }
         }
         Ok(staging.discard()?)

@@ -21,6 +21,9 @@ use self::client::Client;
 use self::pass::Passes;
 use crate::upkeep::Log;
 
+/// Log filters match this name, so it does not follow the module path.
+const LOG_TARGET: &str = "headwater_layer_copy::offload";
+
 /// The pause between two checks, which need no I/O.
 const TICK: Duration = Duration::from_millis(250);
 /// After each pass that changes nothing, the pause doubles up to this many upload intervals, within these bounds.
@@ -98,8 +101,10 @@ fn workload(store: &LayerStore) -> (u64, usize, u64) {
 fn report(store: &LayerStore, error: Option<String>) {
     let previous = std::mem::replace(&mut *store.offloading.error.lock(), error.clone());
     match (previous, error) {
-        (None, Some(error)) => warn!(error, "cannot use the archive as shared storage; retrying"),
-        (Some(_), None) => info!("shared storage has recovered"),
+        (None, Some(error)) => {
+            warn!(target: LOG_TARGET, error, "cannot use the archive as shared storage; retrying")
+        }
+        (Some(_), None) => info!(target: LOG_TARGET, "shared storage has recovered"),
         _ => {}
     }
 }

@@ -1,0 +1,131 @@
+//! Starts and stops a role's storage threads, in the order that they need.
+
+use std::sync::Arc;
+
+use headwater_archive::Archive;
+use headwater_node::{Host, Stop};
+use headwater_protocol::Lsn;
+use headwater_protocol::status::HistoryStatus;
+use headwater_shard_log::ShardLog;
+use headwater_wal::checkpoint::{Checkpointer, Metadata, Sources};
+use headwater_wal::layers::{self, LayerStore, Maintenance, Progress, Worker};
+use headwater_wal::{DataDir, FileError, OpenError};
+
+use crate::{LogPrefix, Sender, Upkeep};
+
+/// What the storage threads need to know of a role's log.
+pub trait Role: Send + Sync + 'static {
+    /// Whether the node is the RW, which alone rewrites and scrubs offloaded layers (A3).
+    fn is_rw(&self) -> bool;
+
+    /// The state's positions. `None` while it may have uncommitted records.
+    fn progress(&self) -> Option<Progress>;
+
+    /// An upper bound on the LSNs that the state has applied.
+    fn newest(&self) -> Lsn;
+
+    /// What the node has committed, applied and flushed.
+    fn durable_log(&self) -> Option<LogPrefix>;
+
+    /// Where a checkpoint would start now. `None` if none may be written.
+    fn checkpoint_start(&self) -> Option<Metadata>;
+
+    /// Deletes the log before this LSN, except what replicas or the archive may still need.
+    fn delete_log(&self, before: Lsn) -> Result<(), FileError>;
+}
+
+/// A node's state, with the layers that hold its evicted entries.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Storage {
+    log: Arc<ShardLog>,
+    layers: Option<Arc<LayerStore>>,
+}
+
+impl Storage {
+    /// The storage of a recovered state. The released entry points of the roles take only that, so this is the one place
+    /// where the product recovers the type of its store.
+    pub fn of(log: &Arc<ShardLog>) -> Storage {
+        Storage { log: log.clone(), layers: LayerStore::of(log) }
+    }
+
+    /// `None` if the state keeps all entries in memory.
+    pub fn layers(&self) -> Option<&Arc<LayerStore>> {
+        self.layers.as_ref()
+    }
+
+    /// The status of the layers. It does not touch the disk.
+    pub fn status(&self) -> Option<HistoryStatus> {
+        layers::status(&self.log, self.layers.as_deref())
+    }
+
+    /// Serves the layers to other nodes until `stop`.
+    pub fn sender(&self, stop: &Stop) -> Sender {
+        Sender::new(self.layers.clone(), stop.clone())
+    }
+
+    /// Evicts and compacts on the calling thread. `None` without layers.
+    pub fn worker(&self, progress: impl Fn() -> Option<Progress> + Send + Sync + 'static) -> Option<Worker> {
+        Some(Worker::with_store(&self.log, self.layers.as_ref()?, progress))
+    }
+
+    /// Starts all threads. Call it before the role applies records, because applying may wait for an eviction (H6).
+    pub fn start(
+        &self,
+        host: &Host,
+        dir: Option<&Arc<DataDir>>,
+        archive: Option<Archive>,
+        role: Arc<dyn Role>,
+    ) -> Result<Running, OpenError> {
+        let mut running = Running::default();
+        if let Some(dir) = dir {
+            let (is_rw, [log, start, newest, delete]) = (role.is_rw(), [(); 4].map(|()| role.clone()));
+            if is_rw {
+                // Delete the files of a rebuild that a promotion interrupted. A failure only wastes disk space.
+                let _ = dir.staging().discard();
+            }
+            // This attaches the archive, which compaction reads.
+            running.upkeep =
+                Upkeep::spawn(host, dir, self.layers.clone(), archive, is_rw, move || log.durable_log())?;
+            let sources = Sources {
+                about: Box::new(move || start.checkpoint_start()),
+                whole: Box::new(move || newest.newest()),
+                recycle: Box::new(move |before| delete.delete_log(before)),
+            };
+            let log_bytes = host.common.checkpoint_bytes.as_u64();
+            running.checkpointer =
+                Some(Checkpointer::spawn(dir.clone(), self.log.clone(), log_bytes, sources)?);
+        }
+        running.maintenance = self.worker(move || role.progress()).map(Worker::spawn).transpose()?;
+        Ok(running)
+    }
+}
+
+/// The storage threads of one role. Dropping this stops them.
+#[derive(Default)]
+#[must_use = "dropping it stops the threads"]
+#[non_exhaustive]
+pub struct Running {
+    checkpointer: Option<Checkpointer>,
+    maintenance: Option<Maintenance>,
+    upkeep: Upkeep,
+}
+
+impl Running {
+    /// Ends checkpoints and the deletion of log, before the role closes that log. Eviction continues for the last records.
+    pub fn stop_checkpoints(&mut self) {
+        self.checkpointer = None;
+    }
+
+    /// Waits for all threads, which can take as long as a slow disk. The log may then be recovered or quarantined.
+    pub fn stop(self) {
+        drop(self);
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // A6: fail the reads of the archive before the fields join their threads, which may wait for one.
+        self.upkeep.cancel();
+    }
+}
