@@ -4,6 +4,8 @@
 //! and Azure backends are disabled, because each adds request-signing code.
 
 mod checksums;
+mod hedge;
+mod profile;
 mod timeouts;
 
 use std::error::Error;
@@ -16,15 +18,23 @@ use object_store::path::Path;
 use url::Url;
 
 pub(crate) use self::checksums::Checksummed;
+use self::hedge::Hedging;
+use self::profile::Profile;
 use self::timeouts::ProgressTimeouts;
 use crate::Archive;
 use crate::location::Retries;
 
 pub(crate) fn open(url: Url, root: Path, retries: Retries) -> Result<Archive, Box<dyn Error>> {
-    let retry = match retries {
-        Retries::Long => RetryConfig::default(),
+    let builder = AmazonS3Builder::new().with_url(url);
+    let builder = match retries {
+        Retries::Long => builder.with_http_connector(ProgressTimeouts),
         Retries::Brief => {
-            RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(5), ..RetryConfig::default() }
+            let retry = RetryConfig {
+                max_retries: 3,
+                retry_timeout: Duration::from_secs(5),
+                ..RetryConfig::default()
+            };
+            builder.with_retry(retry).with_http_connector(Hedging)
         }
     };
     // The store also accepts unprefixed names such as `TOKEN`, which may be meant for another program.
@@ -35,11 +45,14 @@ pub(crate) fn open(url: Url, root: Path, retries: Retries) -> Result<Archive, Bo
     });
     let variables = Vec::from_iter(variables);
     variables.iter().try_for_each(|(name, value)| check_variable(name, value))?;
+    let profile = Profile::of(&variables);
     let options =
         variables.into_iter().filter_map(|(name, value)| Some((name.to_lowercase().parse().ok()?, value)));
-    let builder =
-        AmazonS3Builder::new().with_url(url).with_retry(retry).with_http_connector(ProgressTimeouts);
-    let builder = options.fold(builder, |builder, (key, value)| builder.with_config(key, value));
+    let mut builder = options.fold(builder, |builder, (key, value)| builder.with_config(key, value));
+    if let Some(profile) = profile {
+        let role = builder.clone().build()?.credentials().clone();
+        builder = builder.with_credentials(profile.or(role));
+    }
     let store = Arc::new(builder.clone().build()?);
     Ok(Archive {
         store,
