@@ -6,10 +6,12 @@
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
 //! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
-//! | `history-compact` | Rewrites layers without their removed entries, and corrects sizes. | A timer |
+//! | `history-compact` | Merges layers, drops their removed entries, and corrects sizes. | A timer |
 //! | `history-index`, after a join | Fetches the indexes of offloaded layers. | The archive |
 //! | `history-read`, on demand | Reads evicted entries for sessions, from the disk or the archive. | Its queue; it ends when idle |
 
+mod cache;
+mod clustering;
 mod compact;
 mod create;
 mod evict;
@@ -21,11 +23,14 @@ mod remote;
 mod source;
 mod maintenance;
 mod merge;
+mod mirror;
 mod policy;
 mod read;
 mod readers;
+mod scratch;
 mod scrub;
 mod search;
+mod spill;
 mod staging;
 mod transfer;
 
@@ -51,10 +56,9 @@ use crate::error::FileError;
 use crate::segment::{remove_if_exists, remove_temp_files, sync_dir};
 use file::stub_path;
 pub use file::{Layer, list};
-pub use maintenance::{Maintenance, Progress, Worker};
+pub use maintenance::{Maintenance, Progress, Worker, lower_priority};
 pub use offload::{Offloading, Verified};
 pub use policy::Limits;
-pub use readers::lower_priority;
 pub use remote::{Pending, Remote, UNAVAILABLE};
 use source::Reach;
 pub use staging::Staging;
@@ -83,6 +87,8 @@ pub struct LayerStore {
     pub offloading: Offloading,
     pressure: evict::Pressure,
     readers: readers::Readers,
+    cache: Arc<cache::Cache>,
+    scratch: Arc<scratch::Scratch>,
     compaction_error: Mutex<Option<String>>,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
@@ -91,7 +97,10 @@ pub struct LayerStore {
 impl LayerStore {
     /// The store of a data directory that has no log.
     pub fn empty(data_dir: &Path, limits: Limits) -> Arc<LayerStore> {
-        Arc::new(LayerStore { dir: data_dir.join(DIRECTORY), limits, ..LayerStore::default() })
+        let dir = data_dir.join(DIRECTORY);
+        let (cache, scratch) =
+            (cache::Cache::new(limits.cache_bytes()).into(), scratch::Scratch::new(dir.clone()).into());
+        Arc::new(LayerStore { dir, limits, cache, scratch, ..LayerStore::default() })
     }
 
     /// Lists the layers in a data directory, without opening or changing any.
@@ -149,6 +158,11 @@ impl LayerStore {
         let is_corrupt =
             matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::NotFound)
                 || Errno::from_io_error(&error) == Some(Errno::IO);
+        if is_corrupt {
+            // The fault may be temporary, so the next read must not find the same bytes in a cache.
+            layer.corrupt_reads.fetch_add(1, Relaxed);
+            self.scratch.mirrors.retain(&|mirrored| mirrored.id != layer.id);
+        }
         if is_corrupt && self.has(layer) && !layer.is_corrupt.swap(true, Relaxed) {
             tracing::error!(file = %layer.path.display(), %error, "corrupt history file");
         }
@@ -183,6 +197,12 @@ impl LayerStore {
         let files = layers.iter().filter(|layer| !layer.is_offloaded());
         let mut stubs = files.map(|layer| stub_path(&self.dir, layer.name)).filter(|stub| stub.exists());
         stubs.try_for_each(|stub| remove_if_exists(&stub))
+    }
+
+    /// Frees the disk space of replaced layers that are still open, and of temporary files that are no longer needed.
+    fn sweep(&self) {
+        self.cache.close_unless(|layer| self.has(layer));
+        self.scratch.sweep(|layer| self.has(layer));
     }
 
     /// Lists `new` in place of the layers within its range, and returns those.

@@ -114,7 +114,7 @@ pub(crate) fn check_free(dir: &Path, file_bytes: u64) -> Result<(), FileError> {
     Ok(())
 }
 
-fn free_bytes(dir: &Path) -> Result<u64, FileError> {
+pub(crate) fn free_bytes(dir: &Path) -> Result<u64, FileError> {
     let disk = rustix::fs::statvfs(dir).map_err(FileError::of("read the free space of", dir))?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }

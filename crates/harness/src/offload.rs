@@ -10,9 +10,23 @@ use crate::cluster::Node;
 use crate::health::{poll_interval, report};
 use crate::snapshot::snapshot;
 
+/// How long a node serves offloaded entries from its cache (H9).
+pub const CACHE_AGE_MAX: Duration = Duration::from_secs(5);
+
 /// Waits until the node reports no problem with its history files. Returns the bytes that it then reads from the archive
 /// for a scan of all shards.
 pub async fn archive_read_bytes(node: &Node, patience: Duration) -> Result<u64, String> {
+    match scan_read_bytes(node, patience).await? {
+        (0, 1..) => {
+            tokio::time::sleep(CACHE_AGE_MAX).await;
+            Ok(scan_read_bytes(node, patience).await?.0)
+        }
+        (bytes, _) => Ok(bytes),
+    }
+}
+
+/// Also returns the number of offloaded files.
+async fn scan_read_bytes(node: &Node, patience: Duration) -> Result<(u64, u64), String> {
     // Offloading and compaction also read the archive, so a scan is repeated if the files have changed meanwhile.
     let files = |status: &HistoryStatus| (status.offloaded_files, status.disk_bytes, status.written_bytes);
     let began = Instant::now();
@@ -23,7 +37,7 @@ pub async fn archive_read_bytes(node: &Node, patience: Duration) -> Result<u64, 
                     && after.corrupt_files == 0
                     && after.offload_error.is_none() =>
             {
-                return Ok(after.fetched_bytes.saturating_sub(before.fetched_bytes));
+                return Ok((after.fetched_bytes.saturating_sub(before.fetched_bytes), after.offloaded_files));
             }
             Ok([_, after]) => format!("{after:?}"),
             Err(error) => error.to_string(),

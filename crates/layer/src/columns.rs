@@ -5,8 +5,9 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use headwater_protocol::{EntryMeta, Lsn, PackedMeta};
-use parquet::basic::Compression;
+use parquet::basic::{Compression, Encoding};
 use parquet::column::reader::ColumnReaderImpl;
+use parquet::column::writer::ColumnCloseResult;
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int32Type, Int64Type};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -18,6 +19,7 @@ use parquet::schema::types::SchemaDescriptor;
 
 use crate::corrupt;
 use crate::index::{Group, Run};
+use crate::pages::{self, Chunk};
 
 pub(crate) const COLUMNS: usize = 6;
 /// The most rows in a row group.
@@ -47,7 +49,6 @@ pub(crate) fn file_writer<W: Write + Send>(out: W) -> Result<SerializedFileWrite
         .set_dictionary_enabled(false)
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_column_statistics_enabled("step".into(), EnabledStatistics::None)
-        .set_column_statistics_enabled("data".into(), EnabledStatistics::None)
         .set_offset_index_disabled(true);
     SerializedFileWriter::new(out, SCHEMA.root_schema_ptr(), Arc::new(properties.build()))
 }
@@ -60,12 +61,12 @@ pub(crate) fn write_error(error: ParquetError) -> io::Error {
     }
 }
 
-/// Writes a row group, and returns the sizes of its column chunks.
+/// Writes a row group, and returns the sizes of its column chunks, and its page directory.
 pub(crate) fn encode<W: Write + Send>(
     file: &mut SerializedFileWriter<W>,
     runs: &[Run],
     rows: &[Row],
-) -> Result<[u64; COLUMNS]> {
+) -> Result<([u64; COLUMNS], Vec<u8>)> {
     let names =
         |run: &Run| std::iter::repeat_n(ByteArray::from(run.shard.clone()), run.seqnos.clone().count());
     let levels = Vec::from_iter(rows.iter().map(|(meta, _)| i16::from(!meta.is_none())));
@@ -80,9 +81,25 @@ pub(crate) fn encode<W: Write + Send>(
     write::<Int64Type, W>(&mut group, metas().map(|meta| meta.lsn.get().cast_signed()), Some(&levels))?;
     write::<Int32Type, W>(&mut group, metas().map(|meta| meta.step.into()), Some(&levels))?;
     write::<Int64Type, W>(&mut group, metas().map(|meta| meta.time_ms.cast_signed()), Some(&levels))?;
-    write::<ByteArrayType, W>(&mut group, rows.iter().map(|(_, data)| data.clone().into()), None)?;
+    let Chunk { bytes, uncompressed_bytes, directory } = pages::encode(rows)?;
+    let metadata = ColumnChunkMetaData::builder(SCHEMA.column(COLUMNS - 1))
+        .set_compression(COMPRESSION)
+        .set_encodings(vec![Encoding::PLAIN, Encoding::RLE])
+        .set_num_values(rows.len() as i64)
+        .set_total_compressed_size(bytes.len() as i64)
+        .set_total_uncompressed_size(uncompressed_bytes as i64)
+        .build()?;
+    let column = ColumnCloseResult {
+        bytes_written: bytes.len() as u64,
+        rows_written: rows.len() as u64,
+        metadata,
+        bloom_filter: None,
+        column_index: None,
+        offset_index: None,
+    };
+    group.append_column(&bytes, column)?;
     let group = group.close()?;
-    Ok(std::array::from_fn(|column| group.column(column).byte_range().1))
+    Ok((std::array::from_fn(|column| group.column(column).byte_range().1), directory))
 }
 
 fn write<T: DataType, W: Write + Send>(
@@ -95,7 +112,7 @@ fn write<T: DataType, W: Write + Send>(
     column.close()
 }
 
-/// Decodes a verified row group. The index already has its names and seqnos.
+/// Decodes a verified row group without using a page directory. The index already has its names and seqnos.
 pub(crate) fn decode(group: &Group, mut bytes: Bytes) -> io::Result<Vec<Row>> {
     let chunks = group.column_bytes.map(|length| bytes.split_to(length as usize));
     let (lsns, levels) = read::<Int64Type>(&chunks, 2, group.rows).map_err(corrupt)?;

@@ -14,7 +14,7 @@ use crate::corrupt;
 const MAGIC: u64 = u64::from_le_bytes(*b"HEADLAY1");
 pub(crate) const TRAILER_BYTES: u64 = 48;
 /// A leaf ends with the row group that takes it to this size.
-const LEAF_BYTES: usize = 4096;
+const LEAF_BYTES: usize = 2048;
 
 /// A checksummed part of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -24,12 +24,25 @@ pub(crate) struct Extent {
     pub(crate) checksum: u64,
 }
 
-/// A row group. Its column chunks are adjacent.
+/// A row group. Its extent has the column chunks, and then any page directory.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Group {
     pub(crate) extent: Extent,
     pub(crate) column_bytes: [u64; COLUMNS],
     pub(crate) rows: usize,
+}
+
+impl Group {
+    /// Where its data pages are.
+    pub(crate) fn data(&self) -> Range<u64> {
+        let end = self.extent.offset + self.column_bytes.iter().sum::<u64>();
+        end - self.column_bytes[COLUMNS - 1]..end
+    }
+
+    /// Where its page directory is. `None` if it was written without one.
+    pub(crate) fn directory(&self) -> Option<Range<u64>> {
+        Some(self.data().end..self.extent.range().end).filter(|range| !range.is_empty())
+    }
 }
 
 /// Consecutive entries of one shard in one row group.
@@ -45,7 +58,7 @@ pub struct Run {
 }
 
 /// Writes an unsigned LEB128.
-fn put(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -55,7 +68,15 @@ fn put(out: &mut Vec<u8>, mut number: u64) {
 
 /// Reads an unsigned LEB128 of at most `max`.
 #[inline]
-fn take(input: &mut Bytes, max: u64) -> io::Result<u64> {
+pub(crate) fn take(input: &mut Bytes, max: u64) -> io::Result<u64> {
+    if let Some(&byte) = input.first().filter(|byte| u64::from(**byte) <= max.min(0x7f)) {
+        input.advance(1);
+        return Ok(byte.into());
+    }
+    take_long(input, max)
+}
+
+fn take_long(input: &mut Bytes, max: u64) -> io::Result<u64> {
     let mut number = 0u128;
     for (index, byte) in input.iter().take(10).enumerate() {
         number |= u128::from(byte & 0x7f) << (7 * index);
@@ -68,7 +89,7 @@ fn take(input: &mut Bytes, max: u64) -> io::Result<u64> {
 }
 
 #[cold]
-fn malformed() -> io::Error {
+pub(crate) fn malformed() -> io::Error {
     corrupt("its index is malformed")
 }
 
@@ -90,6 +111,11 @@ fn take_name(input: &mut Bytes, name: &mut Vec<u8>) -> io::Result<()> {
 }
 
 impl Extent {
+    /// Every decoder has checked that this does not overflow.
+    pub(crate) fn range(self) -> Range<u64> {
+        self.offset..self.offset + self.bytes
+    }
+
     fn of(offset: u64, bytes: &[u8]) -> Extent {
         Extent { offset, bytes: bytes.len() as u64, checksum: xxh3_64(bytes) }
     }
@@ -99,8 +125,8 @@ impl Extent {
     }
 
     fn take(input: &mut Bytes) -> io::Result<Extent> {
-        let mut number = || take(input, u64::MAX);
-        Ok(Extent { offset: number()?, bytes: number()?, checksum: number()? })
+        let offset = take(input, u64::MAX)?;
+        Ok(Extent { offset, bytes: take(input, u64::MAX - offset)?, checksum: take(input, u64::MAX)? })
     }
 }
 

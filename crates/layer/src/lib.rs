@@ -6,18 +6,21 @@
 //! - The footer grows with the file, so it would have to be parsed for each read, or kept in memory for each file.
 //! - The index has a checksum for each row group. The Parquet decoder therefore never sees corrupt bytes.
 //!
+//! Each row group is followed by a directory of its small data pages, so that a read of a few entries touches only theirs.
+//!
 //! `docs/formats.md` has the byte layout. Errors of the kind `InvalidData` mean corruption.
 
 mod columns;
 mod cursor;
 mod index;
 mod name;
+mod pages;
 mod stub;
 mod writer;
 
 use std::{fmt, io};
 
-pub use cursor::{Cursor, Found, ReadAt, verify};
+pub use cursor::{Cursor, Found, Index, ReadAt, Selection, verify};
 pub use index::Run;
 pub use name::{LayerName, cover};
 pub use stub::{Stubbed, write_stub};

@@ -1,7 +1,7 @@
 //! A *stub*: the local copy of the index of a layer whose row groups are elsewhere.
 //!
 //! It is the layer's bytes from its first leaf to its trailer, then a tail that declares an empty footer, then the offset
-//! of those bytes in the layer. It needs no checksum of its own, because a [`Cursor`] verifies all that it reads.
+//! of those bytes in the layer. It needs no checksum of its own, because a [`Cursor`](crate::Cursor) verifies all that it reads.
 
 use std::io;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use headwater_protocol::Lsn;
 
-use crate::{Cursor, ReadAt, corrupt};
+use crate::{Index, ReadAt, corrupt};
 
 const TAIL: [u8; 8] = *b"\0\0\0\0STUB";
 const OFFSET_BYTES: u64 = 8;
@@ -21,15 +21,14 @@ pub fn write_stub(
     range: &Range<Lsn>,
     mut write: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let cursor = Cursor::open(layer, range)?;
-    let (layer, index) = (cursor.place().0, cursor.index.clone());
+    let index = Index::read(&layer, range)?.place;
     for at in index.clone().step_by(PART_BYTES as usize) {
         write(&layer.read_range(at..index.end.min(at + PART_BYTES))?)?;
     }
     write(&[TAIL, index.start.to_le_bytes()].concat())
 }
 
-/// A layer as a [`Cursor`] needs it: the index comes from its stub, and only row groups from the layer itself.
+/// A layer as a [`Cursor`](crate::Cursor) needs it: the index comes from its stub, and only row groups from the layer itself.
 pub struct Stubbed<S, L> {
     stub: S,
     layer: L,

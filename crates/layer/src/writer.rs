@@ -9,9 +9,10 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::columns::{self, ROWS_MAX, Row, write_error};
 use crate::index::{Builder, Extent, Group, Run};
+use crate::pages;
 
-/// The names and data in a row group, unless one entry has more. A read fetches whole row groups, and each costs about
-/// 600 bytes of headers and footer.
+/// The names and data in a row group, unless one entry has more. A read from the archive fetches whole row groups, and
+/// each costs about 600 bytes of headers and footer.
 const GROUP_BYTES: usize = 64 << 10;
 
 /// Checksums the file, and its current row group.
@@ -96,10 +97,14 @@ impl<W: Write + Send> Writer<W> {
         }
         let offset = self.file.bytes_written() as u64;
         self.file.inner_mut().group.reset();
-        let column_bytes = columns::encode(&mut self.file, &self.runs, &self.rows).map_err(write_error)?;
+        let (column_bytes, mut directory) =
+            columns::encode(&mut self.file, &self.runs, &self.rows).map_err(write_error)?;
+        let chunk_bytes = self.file.bytes_written() as u64 - offset;
+        assert_eq!(chunk_bytes, column_bytes.iter().sum::<u64>(), "a row group has only its column chunks");
+        directory.extend(pages::checksum(&directory, offset, self.range.end));
+        self.file.write_all(&directory)?;
         self.file.flush()?;
-        let bytes = self.file.bytes_written() as u64 - offset;
-        assert_eq!(bytes, column_bytes.iter().sum::<u64>(), "a row group has only its column chunks");
+        let bytes = chunk_bytes + directory.len() as u64;
         let extent = Extent { offset, bytes, checksum: self.file.inner().group.digest() };
         self.index.add(&Group { extent, column_bytes, rows: self.rows.len() }, &self.runs);
         self.runs.clear();

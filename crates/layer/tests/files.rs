@@ -52,12 +52,26 @@ fn read(file: impl ReadAt) -> io::Result<Rows> {
     Ok(rows)
 }
 
+/// Reads each entry by itself, through its page.
+fn read_by_pages(file: impl ReadAt) -> io::Result<Rows> {
+    let (mut cursor, mut rows) = (Cursor::open(file, &RANGE)?, Rows::new());
+    while cursor.advance()? {
+        for seqno in cursor.run().seqnos.clone() {
+            for (entry, meta) in cursor.read_selected(cursor.select_pages(&(seqno..seqno + 1))?)? {
+                assert_eq!(entry.seqno.get(), seqno);
+                rows.insert((cursor.run().shard.clone(), seqno), (entry.data, meta));
+            }
+        }
+    }
+    Ok(rows)
+}
+
 #[test]
 fn the_index_and_the_parquet_footer_give_the_written_rows() {
     for rows in [0, 1, 2000].map(rows) {
         let (file, name) = write(&rows);
         verify(&file, &name, |_| Ok(())).unwrap();
-        assert!(read(file.clone()).unwrap() == rows);
+        assert!(read(file.clone()).unwrap() == rows && read_by_pages(file.clone()).unwrap() == rows);
         let plain = RowIter::from_file_into(Box::new(SerializedFileReader::new(file).unwrap()))
             .map(Result::unwrap)
             .map(|row| {
@@ -115,11 +129,12 @@ fn h7_no_flipped_bit_or_lost_tail_yields_other_rows() {
         for corrupt in [flipped.into(), file.slice(..at)] {
             assert!(verify(&corrupt, &name, |_| Ok(())).is_err());
             // A node does not read the footer.
-            assert!(
-                read(corrupt)
-                    .map_or_else(|error| error.kind() == ErrorKind::InvalidData, |read| read == rows),
-                "{at}"
-            );
+            for read in [read(corrupt.clone()), read_by_pages(corrupt)] {
+                assert!(
+                    read.map_or_else(|error| error.kind() == ErrorKind::InvalidData, |read| read == rows),
+                    "{at}"
+                );
+            }
         }
     }
     assert!(Cursor::open(file, &(Lsn::ZERO..Lsn::new(8))).is_err());

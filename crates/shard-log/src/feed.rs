@@ -17,7 +17,7 @@ use headwater_protocol::{Lsn, ShardName};
 use crate::log::free;
 use crate::{PrefixWatch, ShardLog};
 use walk::Walk;
-pub use window::{Meter, Window, change_memory};
+pub use window::{Meter, Window, change_memory, changes_memory};
 
 /// A read of more shards or entries is [long](Effort::Long).
 const SHORT_SHARDS: u64 = 256;

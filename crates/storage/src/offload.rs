@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use headwater_archive::Archive;
 use headwater_node::{Host, Stop};
-use headwater_wal::layers::{LayerStore, lower_priority};
+use headwater_wal::layers::LayerStore;
 use tokio::runtime::{Builder, Runtime};
 use tracing::{info, warn};
 
@@ -51,7 +51,7 @@ pub(crate) fn attach(
         .max_blocking_threads(8)
         .thread_name("history-archive")
         .thread_stack_size(1 << 20);
-    let runtime = builder.on_thread_start(lower_priority).enable_all().build()?;
+    let runtime = builder.enable_all().build()?;
     let archive = Archive::open_for_reads(place).map_err(io::Error::other)?;
     let client =
         Arc::new(Client::new(archive, runtime.handle().clone(), store.offloading.fetched_bytes.clone()));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use headwater_layer::{Cursor, LayerName, ReadAt, Stubbed, Writer, write_stub};
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno};
 use headwater_shard_log::{Change, Cold, Shard, ShardLog};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::edits::edit;
 
@@ -39,6 +39,7 @@ pub(crate) fn run(input: &[u8]) {
     for read in [
         stubbed(&other_end, &FILE).and_then(read),
         read(Bytes::from(file.clone())),
+        read_by_pages(file.clone()),
         stubbed(&stub, &FILE).and_then(read),
         stubbed(&STUB, &file).and_then(read),
         stub_of(&file).and_then(|stub| read(stubbed(&stub, &FILE)?)),
@@ -55,6 +56,21 @@ pub(crate) fn run(input: &[u8]) {
         for walked in [stub_of(&file).and_then(|stub| walk(stubbed(&stub, &file)?)), walk(Bytes::from(file))]
         {
             assert!(walked.is_ok() || !input.is_empty(), "the index is not reached: {walked:?}");
+        }
+    }
+    // With valid checksums: as a page directory, and as a page with its metadata.
+    let bytes = input.len() as u64;
+    let page =
+        [&[3, 0, bytes, bytes].map(leb128).concat(), &xxh3_64(input).to_le_bytes()[..], input].concat();
+    for file in [with_pages(input, input), with_pages(input, &page)] {
+        for error in
+            [read(Bytes::from(file.clone())), read_by_pages(file)].into_iter().filter_map(Result::err)
+        {
+            assert_eq!(error.kind(), ErrorKind::InvalidData);
+            assert!(
+                !input.is_empty() || !error.to_string().contains("checksum"),
+                "no page is reached: {error}"
+            );
         }
     }
     if let Some(name) = str::from_utf8(input).ok().and_then(LayerName::parse) {
@@ -79,6 +95,27 @@ fn read(file: impl ReadAt) -> io::Result<Vec<Entry>> {
         entries.extend(cursor.entries()?.into_iter().map(|(entry, _)| entry));
     }
     Ok(entries)
+}
+
+fn read_by_pages(file: Vec<u8>) -> io::Result<Vec<Entry>> {
+    let (mut cursor, mut entries) = (Cursor::open(Bytes::from(file), &RANGE)?, Vec::new());
+    while cursor.advance()? {
+        for seqno in cursor.run().seqnos.clone() {
+            let selection = cursor.select_pages(&(seqno..seqno + 1))?;
+            entries.extend(cursor.read_selected(selection)?.into_iter().map(|(entry, _)| entry));
+        }
+    }
+    Ok(entries)
+}
+
+/// A file with one row group of three rows, which has only this data column and directory.
+fn with_pages(data: &[u8], directory: &[u8]) -> Vec<u8> {
+    let group =
+        [data, directory, &xxh3_64_with_seed(directory, RANGE.end.get() << 32).to_le_bytes()].concat();
+    let leaf = [0, group.len() as u64, xxh3_64(&group), 0, 0, 0, 0, 0, data.len() as u64, 3, 0, 0, 0, 3, 0];
+    let leaf = leaf.map(leb128).concat();
+    let root = [0, 0, 0, group.len() as u64, leaf.len() as u64, xxh3_64(&leaf)].map(leb128).concat();
+    with_index(&[group, leaf].concat(), &root)
 }
 
 fn walk(file: impl ReadAt) -> io::Result<()> {

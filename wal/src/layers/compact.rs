@@ -1,4 +1,4 @@
-//! Frees the disk space of removed entries, and corrects the sizes and removals of truncated shards.
+//! Frees the disk space of removed entries, clusters layers, and corrects the sizes and removals of truncated shards.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::{Cold, Removal, ShardLog};
 
+use super::clustering::{self, Fragments};
 use super::maintenance::TICK;
 use super::policy::{self, Usage};
 use super::source::Reach;
@@ -20,11 +21,28 @@ const ROW_BYTES: u64 = 16;
 const SURVEY_PAUSE_FACTOR: u32 = 20;
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(10);
+/// Retention is passing through a layer if it has found entries to remove in it this recently.
+const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Writes are heavy if the log grows by this fraction of a layer while that is clustered. Clustering then pauses for a
+/// multiple of its duration, which leaves the CPU and the disk to them.
+const BUSY_DIVISOR: u64 = 16;
+const BUSY_PAUSE_FACTOR: u32 = 15;
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+fn survey_pause(took: Duration) -> Duration {
+    (took * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX)
+}
+
+fn live_bytes(usages: &[Option<Usage>]) -> u64 {
+    usages.iter().flatten().map(|usage| usage.live).sum()
+}
 
 struct Survey {
     layers: Vec<Arc<Layer>>,
     /// The usage of each layer that can be rewritten.
     usages: Vec<Option<Usage>>,
+    /// The fragments of each valid layer on the disk.
+    fragments: Vec<Option<Fragments>>,
     /// Why an offloaded layer, and possibly later ones, could not be surveyed.
     skipped: Option<FileError>,
 }
@@ -56,16 +74,14 @@ impl Worker {
             let layers = self.store.layers();
             let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
             let removals = (self.log.cold_removals(), self.log.deleted(), corrupt);
-            let is_due =
-                surveyed.is_none_or(|(seen, count)| seen != removals || layers.len() > count + count / 8);
+            let is_due = surveyed.is_none_or(|(seen, count)| {
+                seen != removals || layers.len() > count + policy::MERGED_MAX.min(count / 8)
+            });
             let is_consistent =
                 || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
             if !layers.is_empty() && is_due && Instant::now() >= not_before && is_consistent() {
                 let result = self.compact();
-                not_before = Instant::now()
-                    + result
-                        .as_ref()
-                        .map_or(RETRY, |(_, took)| (*took * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX));
+                not_before = Instant::now() + result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took));
                 surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
                 self.report(result.map(drop), &self.store.compaction_error);
             }
@@ -77,41 +93,83 @@ impl Worker {
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
         self.store.fill_stubs();
         let began = Instant::now();
-        let Survey { layers, usages, skipped } = self.survey()?;
-        let mut is_postponed = skipped.is_some();
+        let Survey { layers, mut usages, mut fragments, skipped } = self.survey()?;
+        let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
+        for (layer, usage) in layers.iter().zip(&mut usages) {
+            let is_expiring = layer.last_expiry.lock().is_some_and(|at| at.elapsed() < EXPIRY_PAUSE_MAX);
+            awaits_expiry |=
+                usage.take_if(|usage| is_expiring && usage.awaits_expiry(layer.is_offloaded())).is_some();
+        }
         let (mut groups, took) = (policy::compactions(&usages), began.elapsed());
         // Rewrite the groups with the least live data first: on a nearly full disk, they free space for the others.
-        groups
-            .sort_by_key(|group| usages[group.clone()].iter().flatten().map(|usage| usage.live).sum::<u64>());
+        groups.sort_by_key(|group| live_bytes(&usages[group.clone()]));
         for group in &groups {
+            fragments[group.clone()].fill(None);
             let needs_archive = layers[group.clone()].iter().any(|layer| layer.is_offloaded());
             if needs_archive && (is_postponed || !self.wait_for_room()) {
                 is_postponed = true;
                 continue;
             }
-            let _exclusive = (self.store.working.read(), self.store.replacing.lock());
-            let (layers, usages) = (&layers[group.clone()], usages[group.clone()].iter().flatten());
-            if !layers.iter().all(|layer| self.store.has(layer)) {
-                continue;
-            }
-            let sources =
-                layers.iter().zip(usages).filter(|(_, usage)| usage.live > 0).map(|(layer, _)| layer.clone());
-            let range = layers[0].name.from..layers[layers.len() - 1].name.to;
-            let lowest = |shard: &[u8]| {
-                // O3: keep a truncate's last removed entry until its LSN is known, which feeds need to detect gaps.
-                let (lowest, inexact) = lowest(&self.log, shard);
-                self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
-            };
-            match self.store.merge(range, &Vec::from_iter(sources), lowest) {
+            match self.rewrite(&layers[group.clone()], &usages[group.clone()]) {
                 // The status reports the archive's errors separately.
                 Err(error) if error.source.kind() == UNAVAILABLE => is_postponed = true,
-                draft => draft?.publish(self.durable_horizon()?)?,
+                rewritten => rewritten?,
             }
         }
         let began = Instant::now();
-        let count = groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed);
+        let count = groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed || awaits_expiry);
+        let took = took + began.elapsed();
+        fragments
+            .iter_mut()
+            .zip(&usages)
+            .filter(|(_, usage)| usage.is_none())
+            .for_each(|(layer, _)| *layer = None);
+        let clustered = self.cluster(&layers, &usages, &fragments, RETRY.max(survey_pause(took)))?;
         let error = skipped.filter(|error| error.source.kind() != UNAVAILABLE);
-        error.map_or(Ok((count, took + began.elapsed())), Err)
+        error.map_or(Ok((count + clustered, took)), Err)
+    }
+
+    /// Brings the entries of shards together, and returns the number of new layers. It starts none after `limit`, so that
+    /// it does not hold up the freeing of space.
+    fn cluster(
+        &self,
+        layers: &[Arc<Layer>],
+        usages: &[Option<Usage>],
+        fragments: &[Option<Fragments>],
+        limit: Duration,
+    ) -> Result<usize, FileError> {
+        let Some(bytes_min) = self.store.limits.clustered_bytes() else { return Ok(0) };
+        let applied = || (self.progress)().map_or(Lsn::ZERO, |progress| progress.applied);
+        let (until, mut count) = (Instant::now() + limit, 0);
+        for group in clustering::groups(fragments, bytes_min) {
+            let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), applied());
+            if began > until || !self.store.scratch.can_spare(bytes) {
+                break;
+            }
+            self.rewrite(&layers[group.clone()], &usages[group])?;
+            count += 1;
+            if applied().since(before) > bytes / BUSY_DIVISOR {
+                self.sleep((began.elapsed() * BUSY_PAUSE_FACTOR).min(BUSY_PAUSE_MAX));
+            }
+        }
+        Ok(count)
+    }
+
+    /// Replaces adjacent layers with one that has their live entries, unless any has been replaced since the survey.
+    fn rewrite(&self, layers: &[Arc<Layer>], usages: &[Option<Usage>]) -> Result<(), FileError> {
+        let _exclusive = (self.store.working.read(), self.store.replacing.lock());
+        if !layers.iter().all(|layer| self.store.has(layer)) {
+            return Ok(());
+        }
+        let sources = layers.iter().zip(usages).filter(|(_, usage)| usage.is_none_or(|usage| usage.live > 0));
+        let sources = Vec::from_iter(sources.map(|(layer, _)| layer.clone()));
+        let range = layers[0].name.from..layers[layers.len() - 1].name.to;
+        let lowest = |shard: &[u8]| {
+            // O3: keep a truncate's last removed entry until its LSN is known, which feeds need to detect gaps.
+            let (lowest, inexact) = lowest(&self.log, shard);
+            self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
+        };
+        self.store.merge(range, &sources, lowest)?.publish(self.durable_horizon()?)
     }
 
     /// Waits up to [`RETRY`] for offloading to free disk space (A5). Returns whether there is room.
@@ -138,19 +196,21 @@ impl Worker {
             }
         });
         let (end, mut done, mut skipped) = (self.store.end(), Lsn::ZERO, None);
-        let (mut layers, mut usages) = (Vec::new(), Vec::new());
+        let (mut layers, mut usages, mut fragments) = (Vec::new(), Vec::new(), Vec::new());
         drop(working);
         while let Some(layer) = &self.store.layer_after(done).filter(|_| done < end) {
             self.check_stop()?;
-            let reach = if skipped.is_some() { Reach::Disk } else { Reach::SEQUENTIAL };
+            let reach = if skipped.is_some() { Reach::Disk } else { Reach::Mirror };
+            let mut found = Fragments::default();
             let usage = self
-                .survey_layer(layer, reach, &mut recounts)
+                .survey_layer(layer, reach, &mut recounts, &mut found)
                 .map_err(|error| self.store.failed(layer, error));
             if !self.store.has(layer) {
                 continue;
             }
             done = layer.name.to;
             layers.push(layer.clone());
+            fragments.push(layer.is_valid_file().then_some(found));
             usages.push(match usage {
                 Ok(usage) if !layer.is_corrupt() => Some(usage).filter(|_| self.may_rewrite(layer)),
                 Err(error) if layer.is_offloaded() && !layer.is_corrupt() => {
@@ -168,14 +228,15 @@ impl Worker {
                 self.log.correct_size(&name, &cold, data_bytes);
             }
         }
-        Ok(Survey { layers, usages, skipped })
+        Ok(Survey { layers, usages, fragments, skipped })
     }
 
     fn survey_layer(
         &self,
-        layer: &Layer,
+        layer: &Arc<Layer>,
         reach: Reach,
         recounts: &mut BTreeMap<ShardName, Recount>,
+        fragments: &mut Fragments,
     ) -> io::Result<Usage> {
         let (mut cursor, mut usage) = (self.store.cursor(layer, reach)?, Usage::default());
         while cursor.advance()? {
@@ -191,7 +252,9 @@ impl Worker {
             let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
             let count = seqnos.end - seqnos.start;
             let (bytes, live) = (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest));
-            usage = Usage { total: usage.total + bytes, live: usage.live + bytes * live.min(count) / count };
+            let live = bytes * live.min(count) / count;
+            usage = Usage { total: usage.total + bytes, live: usage.live + live };
+            fragments.add(&run.shard, live);
             let Some(recount) = recounts.get_mut(str::from_utf8(&run.shard).unwrap_or_default()) else {
                 continue;
             };

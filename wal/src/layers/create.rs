@@ -128,6 +128,7 @@ impl LayerStore {
         tracing::debug!(file = %name, bytes = layer.bytes, "history file written");
         layer.awaits_upload.store(self.rewrites_archive() && name.to <= self.end(), Relaxed);
         let replaced: Vec<Arc<Layer>> = self.insert(layer.clone());
+        self.sweep();
         replaced
             .iter()
             .filter(|old| old.path != layer.path)

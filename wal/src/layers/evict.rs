@@ -97,6 +97,7 @@ impl Worker {
     pub(super) fn run_evictions(&self) {
         let (pressure, mut last_census) = (&self.store.pressure, (0, Instant::now()));
         while !self.is_stopped() {
+            self.store.sweep();
             let mut result = self.evict_excess();
             pressure.is_urgent.store(false, Relaxed);
             // Recount `unevictable` periodically: an append makes the shard's previous head evictable, which the total

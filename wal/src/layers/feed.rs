@@ -3,19 +3,27 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use headwater_protocol::feed::{ChangeKind, FeedChange};
-use headwater_protocol::{Entry, EntryMeta, Lsn, ShardName};
+use headwater_protocol::{Entry, EntryMeta, Lsn, PackedMeta, ShardName};
 use headwater_shard_log::ShardLog;
-use headwater_shard_log::feed::Window;
+use headwater_shard_log::feed::{Window, changes_memory};
 
 use super::compact::lowest;
 use super::read::LARGE_BYTES;
 use super::source::{Cursor, Reach};
+use super::spill::{Builder, Spill};
 use super::{Layer, LayerStore};
 
 /// A window ends after this many layers, so that other feeds get their turn.
 const LAYERS_MAX: usize = 64;
+/// A part of a layer that fills more windows is spilled. Reading a smaller one twice costs less.
+const WINDOWS_MAX: f64 = 1.5;
+const SPILLS_MAX: usize = 16;
+/// How long a spill stays after its last use, and after a feed has reached its end.
+const SPILL_LIFETIME: Duration = Duration::from_secs(120);
+const SPILL_GRACE: Duration = Duration::from_secs(1);
 
 pub(super) fn collect(
     store: &LayerStore,
@@ -43,14 +51,17 @@ pub(super) fn collect(
         let read = match store.cursor(&layer, Reach::SEQUENTIAL) {
             // Compaction replaced the layer before it could be opened. Retry with its replacement.
             Err(_) if !store.has(&layer) => continue,
-            opened => opened.and_then(|mut cursor| {
-                prefixes
-                    .iter()
-                    .try_for_each(|prefix| read_prefix(store, log, &mut cursor, prefix, done, window))
+            opened => opened.and_then(|cursor| {
+                Part { store, log, layer: &layer, cursor, prefixes, done }.read(window, count == 0)
             }),
         };
         match read.map_err(|error| failed(store, &layer, error)) {
-            Ok(()) => (done, count) = (layer.name.to, count + 1),
+            Ok(end) => {
+                (done, count) = (end, count + 1);
+                if end < layer.name.to {
+                    break;
+                }
+            }
             Err(error) if count == 0 => return Err(error),
             // H7: deliver the earlier layers' entries. The next window starts at this layer, and reports the error.
             Err(_) => break,
@@ -60,7 +71,7 @@ pub(super) fn collect(
     Ok(())
 }
 
-/// Attributes a read error to the layer's file. `ErrorKind::Other` comes from the feed's `Window`, and is unchanged.
+/// Attributes a read error to the layer's file. `ErrorKind::Other` comes from the feed's `Window` or a spill, and is unchanged.
 fn failed(store: &LayerStore, layer: &Arc<Layer>, error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::Other {
         error
@@ -69,38 +80,160 @@ fn failed(store: &LayerStore, layer: &Arc<Layer>, error: io::Error) -> io::Error
     }
 }
 
-/// Adds a layer's live entries under `prefix` to the window. Skips those up to `done`, because layers can overlap.
-fn read_prefix(
-    store: &LayerStore,
-    log: &ShardLog,
-    cursor: &mut Cursor,
-    prefix: &str,
+/// What a feed needs of one layer: the live entries under `prefixes` after `done`. Layers can overlap.
+struct Part<'a> {
+    store: &'a LayerStore,
+    log: &'a ShardLog,
+    layer: &'a Arc<Layer>,
+    /// Before the first run.
+    cursor: Cursor,
+    prefixes: &'a [String],
     done: Lsn,
-    window: &mut Window<'_>,
-) -> io::Result<()> {
-    let mut has_run = cursor.seek_prefix(prefix.as_bytes())?;
-    while has_run && cursor.run().shard.starts_with(prefix.as_bytes()) {
-        let run = cursor.run();
-        let (lowest, is_large) = (lowest(log, &run.shard).0, run.data_bytes > LARGE_BYTES);
-        let is_live = run.seqnos.end > lowest;
-        window.reserve(if is_live { run.data_bytes } else { 0 })?;
-        if is_live {
-            let shard = ShardName::from_bytes(&run.shard)
-                .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-            store.read_bytes.fetch_add(run.data_bytes, Relaxed);
-            let _large = store.readers.lock_if_large(cursor);
-            for (Entry { seqno, data }, meta) in cursor.entries()? {
-                if seqno.get() >= lowest
-                    && meta.get().is_some_and(|meta| meta.lsn > done && window.wants(meta))
-                {
-                    let data = if is_large { data } else { window.copy(&data) };
-                    window.push(FeedChange::new(ChangeKind::Append, shard.clone(), seqno, data, meta.get()));
+}
+
+impl Part<'_> {
+    /// Adds entries to the window, and returns the LSN up to which it has added all. That is past `done` if `is_first`.
+    fn read(&self, window: &mut Window<'_>, is_first: bool) -> io::Result<Lsn> {
+        let mut spill = self.renew_spill(SPILL_LIFETIME);
+        // A window that searches for a time is small only once.
+        if spill.is_none() && window.after().since_ms == 0 {
+            let (memory, name) = (self.memory()?, self.layer.name);
+            let share = name.to.min(window.end()).since(self.done) as f64 / name.to.since(name.from) as f64;
+            if memory as f64 * share > window.room() as f64 * WINDOWS_MAX {
+                if !is_first {
+                    return Ok(self.done);
                 }
+                spill = self.spill(memory, window)?;
             }
         }
-        has_run = cursor.advance()?;
+        if let Some(spill) = spill {
+            return self.read_spill(&spill, window);
+        }
+        self.for_each_entry(window, 0, |window, shard, entry, meta| self.push(window, shard, entry, meta))?;
+        Ok(self.layer.name.to)
     }
-    Ok(())
+
+    fn for_each_run(&self, mut visit: impl FnMut(&mut Cursor) -> io::Result<()>) -> io::Result<()> {
+        let mut cursor = self.cursor.clone();
+        for prefix in self.prefixes.iter().map(String::as_bytes) {
+            let mut has_run = cursor.seek_prefix(prefix)?;
+            while has_run && cursor.run().shard.starts_with(prefix) {
+                visit(&mut cursor)?;
+                has_run = cursor.advance()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The memory that all the layer's entries under the prefixes would take in a window. It reads only the index.
+    fn memory(&self) -> io::Result<u64> {
+        let mut memory = 0;
+        self.for_each_run(|cursor| {
+            let run = cursor.run();
+            let count = run.seqnos.end - run.seqnos.start;
+            memory += changes_memory(count, count * run.shard.len() as u64 + run.data_bytes);
+            Ok(())
+        })?;
+        Ok(memory)
+    }
+
+    /// Visits the live entries that have an LSN, also those up to `done`. The caller holds `memory` beside the window.
+    fn for_each_entry(
+        &self,
+        window: &mut Window<'_>,
+        memory: u64,
+        mut visit: impl FnMut(&mut Window<'_>, &ShardName, Entry, PackedMeta),
+    ) -> io::Result<()> {
+        self.for_each_run(|cursor| {
+            let run = cursor.run();
+            let lowest = lowest(self.log, &run.shard).0;
+            let is_live = run.seqnos.end > lowest;
+            window.reserve(memory + if is_live { run.data_bytes } else { 0 })?;
+            if is_live {
+                let shard = name_of(&run.shard)?;
+                self.store.read_bytes.fetch_add(run.data_bytes, Relaxed);
+                let _large = self.store.readers.lock_if_large(cursor);
+                for (entry, meta) in cursor.entries()? {
+                    if entry.seqno.get() >= lowest && !meta.is_none() {
+                        visit(window, &shard, entry, meta);
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+
+    #[inline]
+    fn wants(&self, window: &Window<'_>, meta: PackedMeta) -> bool {
+        meta.get().is_some_and(|meta| meta.lsn > self.done && window.wants(meta))
+    }
+
+    #[inline]
+    fn push(
+        &self,
+        window: &mut Window<'_>,
+        shard: &ShardName,
+        Entry { seqno, data }: Entry,
+        meta: PackedMeta,
+    ) {
+        if self.wants(window, meta) {
+            let data = if data.len() as u64 > LARGE_BYTES { data } else { window.copy(&data) };
+            window.push(FeedChange::new(ChangeKind::Append, shard.clone(), seqno, data, meta.get()));
+        }
+    }
+
+    fn renew_spill(&self, lifetime: Duration) -> Option<Arc<Spill>> {
+        self.store.scratch.spills.renew(self.layer, lifetime, |spill| spill.prefixes == self.prefixes)
+    }
+
+    /// Writes a spill, which other feeds of the same prefixes share. `None` if there is no room for it.
+    fn spill(&self, memory: u64, window: &mut Window<'_>) -> io::Result<Option<Arc<Spill>>> {
+        let scratch = &self.store.scratch;
+        // Feeds that replaced each other's spills would write one for every window.
+        let has_slot = scratch.spills.lasting(SPILL_GRACE) < SPILLS_MAX;
+        let Some(out) = has_slot.then(|| scratch.create(memory)).flatten() else { return Ok(None) };
+        let mut builder = Builder::new(out, self.prefixes, self.layer.name.range(), memory, window.room());
+        let mut written = Ok(());
+        self.for_each_entry(window, builder.memory(), |_, shard, entry, meta| {
+            if written.is_ok() {
+                written = builder.push(shard.as_str().as_bytes(), entry, meta);
+            }
+        })?;
+        let spill = written.and_then(|()| builder.finish()).inspect_err(|error| scratch.fail(error)).ok();
+        Ok(spill.map(|spill| scratch.spills.add(self.layer, spill, SPILL_LIFETIME, SPILLS_MAX)))
+    }
+
+    /// Adds the next bucket, and those that fit after it.
+    fn read_spill(&self, spill: &Spill, window: &mut Window<'_>) -> io::Result<Lsn> {
+        let mut done = self.done;
+        for (bucket, end) in spill.buckets_after(self.done) {
+            if done >= window.end() || (done > self.done && bucket.memory > window.room()) {
+                return Ok(done);
+            }
+            let mut link = bucket.last;
+            while link.bytes > 0 {
+                window.reserve(link.bytes)?;
+                let previous = spill.read(link, |shard, entry, meta| {
+                    // The entry may have been removed since the spill was written.
+                    if self.wants(window, meta) && entry.seqno.get() >= lowest(self.log, shard).0 {
+                        self.push(window, &name_of(shard)?, entry, meta);
+                    }
+                    Ok(())
+                });
+                link =
+                    previous.inspect_err(|error| self.store.scratch.fail(error)).map_err(io::Error::other)?;
+            }
+            done = end;
+        }
+        if done <= window.end() {
+            self.renew_spill(SPILL_GRACE);
+        }
+        Ok(done)
+    }
+}
+
+fn name_of(shard: &[u8]) -> io::Result<ShardName> {
+    ShardName::from_bytes(shard).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
 }
 
 /// For a feed that starts at the time `since_ms`, returns an LSN up to which it can skip the layers. Bisects those

@@ -27,11 +27,16 @@ pub struct Layer {
     pub path: PathBuf,
     /// Its size; 0 if it is offloaded, or stands for a missing file.
     pub bytes: u64,
+    /// Unique in the process. A repaired or offloaded layer can have the name of its predecessor.
+    pub(super) id: u64,
     is_offloaded: bool,
     pub(super) stub_bytes: AtomicU64,
     /// When this node learned of it.
     pub(super) since: Instant,
     pub(super) is_corrupt: AtomicBool,
+    pub(super) corrupt_reads: AtomicU64,
+    /// When retention last found entries to remove in it.
+    pub(super) last_expiry: Mutex<Option<Instant>>,
     pub(super) awaits_upload: AtomicBool,
     pub(super) verified: Mutex<Option<Instant>>,
 }
@@ -60,6 +65,7 @@ impl Layer {
     }
 
     fn named(name: LayerName, path: PathBuf) -> Layer {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let (bytes, is_offloaded, stub_bytes, is_corrupt, awaits_upload, verified) = Default::default();
         Layer {
             name,
@@ -67,7 +73,10 @@ impl Layer {
             bytes,
             is_offloaded,
             stub_bytes,
+            id: NEXT_ID.fetch_add(1, Relaxed),
             since: Instant::now(),
+            corrupt_reads: 0.into(),
+            last_expiry: Mutex::default(),
             is_corrupt,
             awaits_upload,
             verified,

@@ -118,7 +118,7 @@ impl LayerStore {
         census
     }
 
-    fn tally(&self, layer: &Layer, tallies: &mut BTreeMap<ShardName, Tally>) -> io::Result<()> {
+    fn tally(&self, layer: &Arc<Layer>, tallies: &mut BTreeMap<ShardName, Tally>) -> io::Result<()> {
         let mut cursor = self.cursor(layer, Reach::Disk)?;
         while !tallies.is_empty() && cursor.advance()? {
             if let Some(tally) = tallies.get_mut(str::from_utf8(&cursor.run().shard).unwrap_or_default()) {

@@ -153,3 +153,9 @@ impl Drop for Maintenance {
         }
     }
 }
+
+/// Has the calling thread yield the CPU to sessions. It is not for work that a client waits for.
+pub fn lower_priority() {
+    // On Linux this affects only the calling thread.
+    let _ = rustix::process::nice(10);
+}

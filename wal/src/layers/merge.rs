@@ -8,6 +8,7 @@ use std::sync::Arc;
 use headwater_protocol::Lsn;
 
 use super::create::Draft;
+use super::mirror::Mirror;
 use super::remote::AHEAD_BYTES;
 use super::source::Reach;
 use super::{Layer, LayerStore, cover};
@@ -73,8 +74,9 @@ impl LayerStore {
     ) -> Result<Draft<'_>, FileError> {
         let (mut draft, mut cursors) = (Draft::new(self, range.clone())?, Vec::new());
         for layer in sources {
+            let ahead = Reach::Archive(AHEAD_BYTES / sources.len() as u64);
             let first = self
-                .cursor(layer, Reach::Archive(AHEAD_BYTES / sources.len() as u64))
+                .cursor(layer, Mirror::find(&self.scratch, layer).map_or(ahead, |_| Reach::Mirror))
                 .and_then(|mut cursor| Ok(cursor.advance()?.then_some((layer, cursor))));
             cursors.extend(first.map_err(|error| self.failed(layer, error))?);
         }
@@ -86,7 +88,8 @@ impl LayerStore {
                 return Ok(draft);
             };
             if run.shard != shard {
-                (shard, next) = (run.shard.clone(), 0);
+                shard.clone_from(&run.shard);
+                next = 0;
             }
             next = next.max(lowest(&shard)?);
             let (layer, cursor) = &mut cursors[index];

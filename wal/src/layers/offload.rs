@@ -136,6 +136,7 @@ impl LayerStore {
         let Splice { window, chosen, unused } = Splice::plan(&layers, old, &stubs);
         *layers = [&layers[..window.start], &chosen, &layers[window.end..]].concat().into();
         drop(layers);
+        self.sweep();
         unused.iter().try_for_each(|layer| remove_if_exists(&layer.path))?;
         stubs.retain(|stub| self.has(stub));
         Ok(stubs)

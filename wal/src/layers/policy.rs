@@ -7,10 +7,12 @@ use headwater_shard_log::Census;
 
 /// The memory of the entries in one new layer, roughly.
 pub(super) const LAYER_BYTES_MAX: u64 = 64 << 20;
-/// Layers are merged up to this size. Larger ones are written only once, unless half of their entries are removed.
+/// Layers are merged up to this size because they are small.
 const MERGED_BYTES_MAX: u64 = 16 << 20;
 const MERGED_MIN: usize = 8;
-const MERGED_MAX: usize = 32;
+pub(super) const MERGED_MAX: usize = 32;
+/// The free disk space that optional work leaves to the log in any case.
+const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// When a node evicts entries. By default it never does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +40,18 @@ impl Limits {
         Limits { offload_above, ..self }
     }
 
+    /// The size of the read cache. It comes out of the memory that the node leaves beside its quota.
+    pub(super) fn cache_bytes(self) -> u64 {
+        if self.quota == u64::MAX { 8 << 20 } else { (self.quota / 32).clamp(1 << 20, 64 << 20) }
+    }
+
+    /// The size from which layers are clustered. Writing one takes up to a tenth of its size in memory. `None` if they are
+    /// offloaded before there is that much.
+    pub(super) fn clustered_bytes(self) -> Option<u64> {
+        let bytes = (self.quota / 2).clamp(MERGED_BYTES_MAX, 2 * LAYER_BYTES_MAX);
+        self.offload_above.is_none_or(|local| local >= bytes).then_some(bytes)
+    }
+
     /// The least evictable memory, in bytes, that justifies writing a layer.
     pub(super) fn batch_min(self) -> u64 {
         (self.quota / 64).min(LAYER_BYTES_MAX).min(self.evict_above.unwrap_or(u64::MAX)).max(256)
@@ -48,6 +62,11 @@ impl Limits {
         let room = self.quota.saturating_sub(unevictable);
         self.evict_above.map_or(room / 2, |bytes| bytes.min(room / 4 * 3)).max(self.batch_min())
     }
+}
+
+/// Whether optional work may take `bytes` of a disk with `free` bytes.
+pub(super) fn can_spare(free: u64, bytes: u64) -> bool {
+    bytes <= free.saturating_sub(FREE_BYTES_MIN) / 2
 }
 
 /// The LSN up to which to evict, if that is due. The layers end at `end`.
@@ -74,6 +93,14 @@ pub(super) fn eviction_end(census: &Census, threshold: u64, end: Lsn) -> Option<
 pub(super) struct Usage {
     pub(super) total: u64,
     pub(super) live: u64,
+}
+
+impl Usage {
+    /// Whether to wait with a large or offloaded layer from which retention is removing entries. Rewriting it at each half
+    /// would write all of it once more; at each quarter, a third.
+    pub(super) fn awaits_expiry(self, is_offloaded: bool) -> bool {
+        (is_offloaded || self.total > MERGED_BYTES_MAX) && 4 * self.live >= self.total
+    }
 }
 
 /// The groups of adjacent layers to rewrite as one each. `None` is a layer that must not be rewritten.
@@ -103,6 +130,15 @@ pub(super) fn compactions(layers: &[Option<Usage>]) -> Vec<Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn h9_optional_work_leaves_most_of_the_free_space() {
+        let cases = [(200, 1), (456, 100), (456, 101)];
+        assert_eq!(
+            cases.map(|(free, mib): (u64, u64)| can_spare(free << 20, mib << 20)),
+            [false, true, false]
+        );
+    }
 
     #[test]
     fn only_half_removed_or_numerous_small_layers_are_rewritten() {

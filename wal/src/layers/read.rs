@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use headwater_layer::Found;
+use headwater_layer::{Found, Selection};
 use headwater_protocol::{Entry, PackedMeta};
 use headwater_shard_log::{ColdEntries, ColdRead, LargeEntry, entries_memory};
 use rustix::io::Errno;
@@ -45,6 +45,16 @@ pub(super) fn is_unavailable<T>(result: &io::Result<T>) -> bool {
     result.as_ref().is_err_and(|error| error.kind() == UNAVAILABLE)
 }
 
+/// Selects a run's part of `seqnos`. A request to the archive costs far more than its bytes, so it gets a whole row group.
+fn select(cursor: &Cursor, seqnos: &Range<u64>, prefetches: bool) -> io::Result<Selection> {
+    let source = cursor.place().0;
+    let selection = if source.is_local() { cursor.select_pages(seqnos)? } else { cursor.select(seqnos) };
+    if let Some(pages) = selection.pages().filter(|_| prefetches) {
+        source.prefetch(pages)?;
+    }
+    Ok(selection)
+}
+
 struct Search<'a> {
     store: &'a LayerStore,
     layers: &'a [Arc<Layer>],
@@ -67,9 +77,14 @@ impl Search<'_> {
                 return Ok(());
             }
             let was_offloaded = runs.iter().any(|(index, _)| self.layers[*index].is_offloaded());
-            for (index, mut cursor) in runs {
+            // The pages of all runs are requested before the first is awaited, as their directories were.
+            let selections =
+                Vec::from_iter(runs.iter().map(|(_, cursor)| select(cursor, &left, runs.len() > 1)));
+            for ((index, cursor), selection) in runs.into_iter().zip(selections) {
                 let large = self.store.readers.lock_if_large(&cursor);
-                let mut run = cursor.entries().map_err(|error| self.failed(index, error))?;
+                let run = selection.and_then(|selection| cursor.read_selected(selection));
+                let mut run = run.map_err(|error| self.failed(index, error))?;
+                // Runs can overlap, because layers can.
                 run.retain(|(entry, _)| left.contains(&entry.seqno.get()));
                 if is_descending {
                     run.reverse();
@@ -111,7 +126,11 @@ impl Search<'_> {
             if run.data_bytes > self.read.entry_bytes_max.max(LARGE_BYTES) {
                 return if runs.is_empty() { Err(LargeEntry::error(run.data_bytes)) } else { Ok(runs) };
             }
-            if let Err(error) = source.prefetch(offset, bytes).map_err(|error| self.failed(index, error)) {
+            let directory = cursor.directory_for(&left).filter(|_| source.is_local());
+            if let Err(error) = source
+                .prefetch(directory.unwrap_or(offset..offset + bytes))
+                .map_err(|error| self.failed(index, error))
+            {
                 return if runs.is_empty() { Err(error) } else { Ok(runs) };
             }
             left = if is_descending { left.start..run.seqnos.start } else { run.seqnos.end..left.end };
@@ -173,8 +192,10 @@ impl Search<'_> {
     fn probe(&mut self, index: usize, seqno: u64) -> io::Result<Found> {
         let open = self.open.take().filter(|(open, _)| *open == index);
         self.opened += u32::from(open.is_none());
-        let mut cursor = open
-            .map_or_else(|| self.store.cursor(&self.layers[index], self.reach), |(_, cursor)| Ok(cursor))?;
+        let mut cursor = open.map_or_else(
+            || self.store.cached_cursor(&self.layers[index], self.reach),
+            |(_, cursor)| Ok(cursor),
+        )?;
         let found = cursor.seek(self.read.shard.as_str().as_bytes(), seqno)?;
         self.open = Some((index, cursor));
         Ok(found)

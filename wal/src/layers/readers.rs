@@ -14,13 +14,11 @@ use tokio::sync::oneshot;
 use super::LayerStore;
 use super::maintenance::STACK_BYTES;
 use super::read::{LARGE_BYTES, execute, is_unavailable};
-use super::source::{Cursor, Reach, Source};
+use super::source::{Cursor, Reach};
 
 const DISK_THREADS_MAX: usize = 4;
 const ARCHIVE_THREADS_MAX: usize = 8;
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Added to the threads' nice value, so that sessions get the CPU first.
-const NICE: i32 = 10;
 
 #[derive(Default)]
 pub(super) struct Readers {
@@ -31,7 +29,7 @@ pub(super) struct Readers {
 impl Readers {
     /// If the cursor is at a large entry, locks out the pool's other large decodes: each takes twice the entry's size.
     pub(super) fn lock_if_large(&self, cursor: &Cursor) -> Option<MutexGuard<'_, ()>> {
-        let pool = if matches!(**cursor.place().0, Source::File(_)) { &self.disk } else { &self.archive };
+        let pool = if cursor.place().0.is_local() { &self.disk } else { &self.archive };
         (cursor.run().data_bytes > LARGE_BYTES).then(|| pool.large.lock())
     }
 
@@ -85,10 +83,6 @@ fn enqueue(store: &Arc<LayerStore>, reach: Reach, read: ColdRead, sender: onesho
 }
 
 fn run(store: &Arc<LayerStore>, reach: Reach) {
-    // The disk pool's threads spawn those of the archive pool, which inherit the lowered priority.
-    if reach == Reach::Disk {
-        lower_priority();
-    }
     let (pool, _) = store.readers.pool(reach);
     let mut queue = pool.queue.lock();
     loop {
@@ -106,10 +100,4 @@ fn run(store: &Arc<LayerStore>, reach: Reach) {
             return;
         }
     }
-}
-
-/// Has the calling thread yield the CPU to sessions.
-pub fn lower_priority() {
-    // On Linux this affects only the calling thread.
-    let _ = rustix::process::nice(NICE);
 }

@@ -78,7 +78,7 @@ impl Object {
             .ok_or_else(|| io::Error::new(UNAVAILABLE, "its entries are only in the archive"))
     }
 
-    fn request(&self, range: Range<u64>) -> io::Result<Pending> {
+    pub(super) fn request(&self, range: Range<u64>) -> io::Result<Pending> {
         let (length, pending) = (range.end - range.start, self.remote()?.request(&self.name, range));
         Ok(Box::new(move || {
             Some(pending()?)
@@ -127,7 +127,9 @@ impl ReadAt for Object {
     fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
         let mut state = self.state.lock();
         match state.prefetched.iter().position(|(prefetched, _)| *prefetched == range) {
-            Some(index) => state.prefetched.swap_remove(index).1(),
+            // A response can be a part of its connection's buffer, which the cache must not keep.
+            Some(index) => state.prefetched.swap_remove(index).1()
+                .map(|bytes| Vec::from(bytes).into_boxed_slice().into()),
             None if range.is_empty() => Ok(Bytes::new()),
             None => self.read_ahead(&mut state, range).inspect_err(|_| *state = State::default()),
         }

@@ -1,7 +1,9 @@
 //! Advances retention's searches. They go through the layers together, so that each is opened once.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_shard_log::retention::Search;
@@ -17,7 +19,7 @@ pub(super) fn advance(
     searches: &mut [Search],
     should_stop: &dyn Fn(&[Search]) -> bool,
 ) -> io::Result<()> {
-    let (mut done, mut result, mut reach) = (Lsn::ZERO, Ok(()), Reach::SEQUENTIAL);
+    let (mut done, mut result, mut reach) = (Lsn::ZERO, Ok(()), Reach::Mirror);
     while let Some(first) = searches
         .iter()
         .filter(|search| is_pending(search, done))
@@ -46,7 +48,12 @@ fn is_pending(search: &Search, lsn: Lsn) -> bool {
     !search.left.is_empty() && (*search.lsns.end() > lsn || lsn == Lsn::ZERO)
 }
 
-fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search], reach: Reach) -> io::Result<()> {
+fn advance_in(
+    store: &LayerStore,
+    layer: &Arc<Layer>,
+    searches: &mut [Search],
+    reach: Reach,
+) -> io::Result<()> {
     let mut cursor = store.cursor(layer, reach)?;
     for search in searches
         .iter_mut()
@@ -59,7 +66,11 @@ fn advance_in(store: &LayerStore, layer: &Layer, searches: &mut [Search], reach:
             if !search.pass_run(&run.seqnos, run.data_bytes) {
                 store.read_bytes.fetch_add(run.data_bytes, Relaxed);
                 let _large = store.readers.lock_if_large(&cursor);
+                let first = search.left.start;
                 cursor.entries()?.iter().for_each(|(entry, meta)| search.visit(entry, *meta));
+                if search.left.start > first {
+                    *layer.last_expiry.lock() = Some(Instant::now());
+                }
             }
         }
     }

@@ -9,10 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
 use bytes::Bytes;
-use headwater_layer::{ReadAt, Stubbed, write_stub};
+use headwater_layer::{Index, ReadAt, Stubbed, write_stub};
 use rustix::fs::{Advice, fadvise};
 
+use super::cache::{Cache, Version};
 use super::maintenance::STACK_BYTES;
+use super::mirror::Mirrored;
 use super::remote::{AHEAD_BYTES, Object};
 use super::{Layer, LayerStore, UNAVAILABLE};
 use crate::durable::flush_data;
@@ -28,6 +30,8 @@ pub(super) enum Reach {
     Disk,
     /// The archive too, from which it requests up to this many bytes ahead.
     Archive(u64),
+    /// The archive too, for a pass that will be repeated. What it downloads stays on the disk for a while.
+    Mirror,
 }
 
 impl Reach {
@@ -39,49 +43,104 @@ impl Reach {
     }
 }
 
-pub(super) enum Source {
-    File(File),
-    Offloaded(Box<Stubbed<File, Object>>),
+/// Where a layer's bytes are.
+enum Backing {
+    File(Arc<File>),
+    Offloaded(Box<Stubbed<Arc<File>, Object>>),
+    Mirrored(Box<Stubbed<Arc<File>, Mirrored>>),
 }
 
-impl Source {
-    /// Starts to read a row group.
-    pub(super) fn prefetch(&self, offset: u64, bytes: u64) -> io::Result<()> {
-        match self {
-            // The advice is only a hint, so its error is ignored.
-            Source::File(file) => fadvise(file, offset, NonZero::new(bytes), Advice::WillNeed).or(Ok(())),
-            Source::Offloaded(stubbed) => stubbed.layer().prefetch(offset..offset.saturating_add(bytes)),
-        }
-    }
-}
-
-impl ReadAt for Source {
+impl ReadAt for Backing {
     fn size(&self) -> io::Result<u64> {
         match self {
-            Source::File(file) => file.size(),
-            Source::Offloaded(stubbed) => stubbed.size(),
+            Backing::File(file) => file.size(),
+            Backing::Offloaded(stubbed) => stubbed.size(),
+            Backing::Mirrored(stubbed) => stubbed.size(),
         }
     }
 
     fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
         match self {
-            Source::File(file) => file.read_range(range),
-            Source::Offloaded(stubbed) => stubbed.read_range(range),
+            Backing::File(file) => file.read_range(range),
+            Backing::Offloaded(stubbed) => stubbed.read_range(range),
+            Backing::Mirrored(stubbed) => stubbed.read_range(range),
         }
     }
 }
 
+pub(super) struct Source {
+    backing: Backing,
+    cache: Option<(Arc<Cache>, Version)>,
+}
+
+impl Source {
+    pub(super) fn is_local(&self) -> bool {
+        matches!(self.backing, Backing::File(_))
+    }
+
+    /// Starts to read a row group, or a part of a local one.
+    pub(super) fn prefetch(&self, range: Range<u64>) -> io::Result<()> {
+        match &self.backing {
+            _ if self.cached(&range).is_some() => Ok(()),
+            // The advice is only a hint, so its error is ignored.
+            Backing::File(file) => {
+                fadvise(file, range.start, NonZero::new(range.end - range.start), Advice::WillNeed).or(Ok(()))
+            }
+            Backing::Offloaded(stubbed) => stubbed.layer().prefetch(range),
+            Backing::Mirrored(_) => Ok(()),
+        }
+    }
+
+    fn cached(&self, range: &Range<u64>) -> Option<Bytes> {
+        self.cache.as_ref().and_then(|(cache, version)| cache.block(*version, range.clone()))
+    }
+}
+
+impl ReadAt for Source {
+    fn size(&self) -> io::Result<u64> {
+        self.backing.size()
+    }
+
+    fn read_range(&self, range: Range<u64>) -> io::Result<Bytes> {
+        if let Some(block) = self.cached(&range) {
+            return Ok(block);
+        }
+        let block = self.backing.read_range(range.clone())?;
+        if let Some((cache, version)) = &self.cache {
+            cache.add_block(*version, range, &block);
+        }
+        Ok(block)
+    }
+}
+
 impl LayerStore {
-    pub(super) fn cursor(&self, layer: &Layer, reach: Reach) -> io::Result<Cursor> {
-        let open = || {
-            let file = File::open(&layer.path)?;
-            let source = if layer.is_offloaded() {
-                Source::Offloaded(Stubbed::open(file, self.object(layer, reach))?.into())
-            } else {
-                Source::File(file)
-            };
-            Cursor::open(source.into(), &layer.name.range())
-        };
+    /// A cursor for a pass over the layer. It bypasses the cache, from which it would displace what clients read.
+    pub(super) fn cursor(&self, layer: &Arc<Layer>, reach: Reach) -> io::Result<Cursor> {
+        self.with_filled_stub(layer, reach, || {
+            let backing = self.backing(layer, File::open(&layer.path)?.into(), reach)?;
+            Cursor::open(Source { backing, cache: None }.into(), &layer.name.range())
+        })
+    }
+
+    /// A cursor for a read of one shard.
+    pub(super) fn cached_cursor(&self, layer: &Arc<Layer>, reach: Reach) -> io::Result<Cursor> {
+        self.with_filled_stub(layer, reach, || {
+            let (file, version) = self.cache.open(layer)?;
+            let backing = self.backing(layer, file, reach)?;
+            let index = self.cache.index(version, || Index::read(&backing, &layer.name.range()))?;
+            Ok(Cursor::with_index(
+                Source { backing, cache: Some((self.cache.clone(), version)) }.into(),
+                index,
+            ))
+        })
+    }
+
+    fn with_filled_stub(
+        &self,
+        layer: &Layer,
+        reach: Reach,
+        open: impl Fn() -> io::Result<Cursor>,
+    ) -> io::Result<Cursor> {
         match open() {
             // The stub has no valid index, which is normal for a new one. Fetch the index from the archive.
             Err(error) if layer.is_offloaded() && error.kind() == ErrorKind::InvalidData => {
@@ -89,6 +148,18 @@ impl LayerStore {
             }
             opened => opened,
         }
+    }
+
+    fn backing(&self, layer: &Arc<Layer>, file: Arc<File>, reach: Reach) -> io::Result<Backing> {
+        if !layer.is_offloaded() {
+            return Ok(Backing::File(file));
+        }
+        let object = self.object(layer, reach);
+        Ok(if reach == Reach::Mirror {
+            Backing::Mirrored(Stubbed::open(file, Mirrored::new(object, layer, &self.scratch))?.into())
+        } else {
+            Backing::Offloaded(Stubbed::open(file, object)?.into())
+        })
     }
 
     /// All bytes of a layer. They stay readable if compaction replaces it.
@@ -137,6 +208,7 @@ impl LayerStore {
         match reach {
             Reach::Disk => Object::new(None, layer.name, layer.since, 0),
             Reach::Archive(ahead) => Object::new(self.offloading.remote(), layer.name, layer.since, ahead),
+            Reach::Mirror => self.object(layer, Reach::SEQUENTIAL),
         }
     }
 }

@@ -153,3 +153,28 @@ fn a4_a_checkpoint_is_adopted_together_with_its_stubs() {
 fn a4_stubs_are_adopted_on_a_full_disk() {
     adopt_with_stubs(Disk::Full);
 }
+
+#[test]
+fn h5_layers_are_merged_while_a_read_keeps_them_open() {
+    let prepare = |dir: &Path| prepare(dir, &[80, 160, 240, 320, 400, 480, 560, 640], &[640]);
+    let compact = |dir: &Path| {
+        let (store, shard) =
+            (LayerStore::open(dir, Limits::default()).unwrap(), ShardName::new("s").unwrap());
+        let (log, end) = (Arc::new(ShardLog::with_store(store.clone())), store.horizon());
+        checkpoint::load(&checkpoint::list(dir).unwrap()[0].1, &log).unwrap();
+        let cold = log.read("s", |shard| shard.cold().cloned()).flatten().unwrap();
+        let read = || store.read(&ColdRead::new(&shard, &cold, cold.seqnos(), false, 10_000)).unwrap();
+        let before = read();
+        layers::Worker::with_store(&log, &store, move || Some(layers::Progress::new(end, end, end)))
+            .compact()
+            .unwrap();
+        assert_eq!((before.len(), read()), (8, before));
+    };
+    check_every_crash(Disk::Roomy, prepare, compact, |dir, (), has_returned| {
+        if recover(dir).len() > 1 {
+            assert!(!has_returned);
+            compact(dir);
+        }
+        assert_eq!(recover(dir), [(640, false)]);
+    });
+}

@@ -14,7 +14,7 @@ use headwater_wal::layers::{Layer, LayerName, LayerStore, Pending, ReadAt, Remot
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(crate) struct Archive(Mutex<BTreeMap<LayerName, Bytes>>);
+pub(crate) struct Archive(Mutex<BTreeMap<LayerName, Bytes>>, Mutex<u64>);
 
 impl Archive {
     /// Adds the history files of a data directory.
@@ -23,6 +23,11 @@ impl Archive {
         for layer in layers.iter().filter(|layer| layer.is_valid_file()) {
             self.0.lock().entry(layer.name).or_insert_with(|| fs::read(&layer.path).unwrap().into());
         }
+    }
+
+    /// The bytes that were requested since the last call.
+    pub(crate) fn take_downloaded(&self) -> u64 {
+        std::mem::take(&mut self.1.lock())
     }
 
     pub(crate) fn names(&self) -> Vec<LayerName> {
@@ -50,6 +55,7 @@ impl Remote for Archive {
     }
 
     fn request(&self, name: &LayerName, range: Range<u64>) -> Pending {
+        *self.1.lock() += range.end - range.start;
         let layer = self.get(name);
         Box::new(|| layer?.read_range(range))
     }

@@ -21,7 +21,13 @@ const CHUNK_BYTES_MAX: u64 = 1 << 20;
 /// The memory of a change in a window. Its data counts even if it is shared, because the log may drop it.
 #[inline]
 pub fn change_memory(change: &FeedChange) -> u64 {
-    (CHANGE_BYTES + change.shard.as_str().len() + change.data.len()) as u64
+    changes_memory(1, (change.shard.as_str().len() + change.data.len()) as u64)
+}
+
+/// The memory of `count` changes with `bytes` of names and data in total.
+#[inline]
+pub fn changes_memory(count: u64, bytes: u64) -> u64 {
+    count * CHANGE_BYTES as u64 + bytes
 }
 
 /// The changes after a cursor, up to an LSN that falls as the memory fills.

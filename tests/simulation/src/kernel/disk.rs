@@ -203,7 +203,8 @@ impl Disks {
     pub(crate) fn overwrites(&mut self, fd: c_int, at: u64, bytes: usize) {
         // Files of memory have inodes of their own.
         let is_ours = |stat: &libc::stat| stat.st_mode & libc::S_IFMT == libc::S_IFREG && self.is_on_disk(fd);
-        let Some(stat) = raw::stat(fd).filter(is_ours) else { return };
+        // A file without a name does not survive a power loss, and passes its inode to a later one.
+        let Some(stat) = raw::stat(fd).filter(|stat| stat.st_nlink > 0 && is_ours(stat)) else { return };
         let size = stat.st_size as u64;
         let mut before = vec![0; bytes.min(size.saturating_sub(at) as usize)];
         let read = raw::read_at(fd, &mut before, at);

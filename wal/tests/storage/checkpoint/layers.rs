@@ -1,5 +1,6 @@
 //! A state that evicts, compacts and reloads equals one that keeps everything in memory.
 
+mod costs;
 mod feed;
 mod offload;
 mod retention;

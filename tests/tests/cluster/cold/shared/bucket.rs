@@ -92,7 +92,8 @@ async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
     let ro = join(&cluster, &backup, |ro| through(ro, server.address())).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
-    assert_serves(&cluster.rw, 0..200).await;
+    // Unlike scans, the feed leaves nothing in the cache.
+    assert_filled(&read(&on(&cluster.rw).await, "", Beginning).await, 0..200);
     let (hung, mut waiting) = (fail_reads(&proxy, Fault::NoResponse), JoinSet::new());
     for _ in 0..10 {
         let (connection, client) = (direct(&cluster.rw).await, on(&cluster.rw).await);
@@ -138,4 +139,37 @@ async fn a6_after_a_timeout_only_probes_wait_for_the_bucket() {
     assert!(scan().await.is_err() && hung.load(Relaxed) == requests);
     proxy.inject(|_| None);
     until_resumed(scan).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a8_an_unanswered_request_fails_no_read_and_renewed_credentials_take_effect() {
+    let (server, file) = (S3::start().await, tempfile::NamedTempFile::new().unwrap());
+    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let [(id_name, id), (secret_name, secret), ..] = S3::variables(server.address());
+    let renew = |secret: &str| {
+        fs::write(file.path(), format!("[default]\n{id_name}={id}\n{secret_name}={secret}\n")).unwrap()
+    };
+    renew("expired");
+    let cluster = start(&backup, |rw| {
+        through(rw, &proxy.address).set_variable(id_name, "").set_variable(secret_name, "");
+        // If the file were ignored, the node would request a role's credentials there.
+        rw.set_variable("AWS_METADATA_ENDPOINT", format!("http://{}", proxy.address));
+        rw.set_variable("AWS_PROFILE", "").set_variable("AWS_WEB_IDENTITY_TOKEN_FILE", "");
+        rw.set_variable("AWS_SHARED_CREDENTIALS_FILE", file.path()).set_variable("AWS_TIMEOUT", "1h")
+    })
+    .await;
+    until_error(&cluster.rw, "403").await;
+    renew(&secret);
+    fill(&cluster, 0..200).await;
+    offloaded(&cluster.rw).await;
+
+    // The first row group of a file starts at byte 4.
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = requests.clone();
+    proxy.inject(move |request| {
+        (request.contains("bytes=4-") && counted.fetch_add(1, Relaxed) == 0).then_some(Fault::NoResponse)
+    });
+    let scan = direct(&cluster.rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap();
+    assert_entries("a", &scan.entries, 0..1);
+    assert!(requests.load(Relaxed) >= 2);
 }

@@ -21,7 +21,7 @@ fn reader(log: &Arc<ShardLog>, cursor: Cursor) -> Reader {
 }
 
 /// Reads until the reader is idle. `meanwhile` runs within the reads.
-fn windows(reader: &mut Reader, memory_max: u64, mut meanwhile: impl FnMut(u64)) -> Vec<Sorted> {
+pub(super) fn windows(reader: &mut Reader, memory_max: u64, mut meanwhile: impl FnMut(u64)) -> Vec<Sorted> {
     let mut windows = Vec::new();
     for _ in 0..10_000 {
         let mut meter = |bytes| {

@@ -14,12 +14,12 @@ fn policy() -> RetentionPolicy {
 }
 
 /// Entries before `time` have expired.
-fn expired_before(time: u64) -> retention::Limits {
+pub(super) fn expired_before(time: u64) -> retention::Limits {
     retention::Limits::new(&policy().with_max_age(Duration::from_millis(1)), time + 1, 0, ALL)
 }
 
 /// Truncates all shards as the RW does, in records from number `*next` on. Returns the error of the last plans.
-fn enforce(node: &Node, next: &mut usize, limits: retention::Limits) -> std::io::Result<()> {
+pub(super) fn enforce(node: &Node, next: &mut usize, limits: retention::Limits) -> std::io::Result<()> {
     let (log, mut names) = (&node.log, node.log.shards("", None, u32::MAX).0);
     loop {
         let mut plans = Vec::from_iter(names.drain(..).filter_map(|name| Plan::new(log, &name, limits)));

@@ -38,14 +38,19 @@ pub(super) enum Scanner {
 impl Scanner {
     /// Scans at a random position, and checks the result. Returns the latency without the check.
     async fn scan(&self, data: Data) -> Result<Duration> {
-        let first = fastrand::u64(..(data.cold_seqnos - SCAN_ENTRIES + 1) * data.shards);
+        self.scan_at(data, fastrand::u64(..(data.cold_seqnos - SCAN_ENTRIES + 1) * data.shards), SCAN_ENTRIES)
+            .await
+    }
+
+    /// Scans from the entry number `first`, and expects `count` entries.
+    pub(super) async fn scan_at(&self, data: Data, first: u64, count: u64) -> Result<Duration> {
         let ((shard, from), began) = (data.key(first), Instant::now());
         let check = |found: Vec<(u64, &[u8])>| {
             let took = began.elapsed();
             let is_right = |(&(seqno, bytes), n): (&(u64, &[u8]), u64)| {
                 seqno == from + n && bytes == data.payload(first + n * data.shards)
             };
-            if found.len() as u64 != SCAN_ENTRIES || !found.iter().zip(0..).all(is_right) {
+            if found.len() as u64 != count || !found.iter().zip(0..).all(is_right) {
                 return Err(format!("the scan of {shard} from {from} returned wrong entries").into());
             }
             Ok(took)
@@ -78,7 +83,7 @@ impl Scanner {
     }
 
     /// Loads the entries. They are frozen, so that no scan has to set hint bits.
-    async fn postgresql(server: &PostgreSql, data: Data) -> Result<Scanner> {
+    pub(super) async fn postgresql(server: &PostgreSql, data: Data) -> Result<Scanner> {
         let url = format!("postgresql://postgres@{}/postgres", server.address());
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
         tokio::spawn(connection);

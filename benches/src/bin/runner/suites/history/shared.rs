@@ -1,6 +1,6 @@
 //! New ROs and reads with shared storage.
 
-mod cluster;
+pub(super) mod cluster;
 
 use std::time::{Duration, Instant};
 

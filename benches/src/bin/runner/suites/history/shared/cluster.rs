@@ -18,8 +18,8 @@ const ARCHIVE: &str = "s3://bucket/history";
 /// The log between two prunes. It is below `log_keep_bytes`, so the archive gets no gap.
 const STEP_BYTES: u64 = 768 << 20;
 
-pub(super) struct Cluster<'a> {
-    pub(super) store: Store,
+pub(crate) struct Cluster<'a> {
+    pub(in super::super) store: Store,
     pub(super) s3: S3,
     args: &'a Args,
 }
@@ -33,7 +33,7 @@ fn configure(node: &mut Node, args: &Args, endpoint: &str) {
 }
 
 impl Cluster<'_> {
-    pub(super) async fn launch(args: &Args) -> Result<Cluster<'_>> {
+    pub(crate) async fn launch(args: &Args) -> Result<Cluster<'_>> {
         let s3 = S3::start().await;
         let mut cluster =
             Headwater::new(Dirs::shared(&temp_dir()), 0, "tcp", None)?.set("archive-every", "1s");
@@ -54,7 +54,7 @@ impl Cluster<'_> {
     }
 
     /// Waits for the uploads, and deletes the archived log and checkpoints that the latest state does not need.
-    async fn prune(&self) -> Result {
+    pub(crate) async fn prune(&self) -> Result {
         let offloaded = self.store.cluster.rw().until_report("it has offloaded all files", |report| {
             report.positions.archived >= report.positions.visible
                 && report.history.as_ref().is_none_or(|history| history.files == 0)

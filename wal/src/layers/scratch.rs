@@ -1,0 +1,139 @@
+//! Temporary files that save reading a layer repeatedly (H9).
+//!
+//! They have no name and are never flushed, so a crash leaves nothing behind. Every reader works without them.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::mirror::Mirror;
+use super::spill::Spill;
+use super::{Layer, policy};
+use crate::reserve::free_bytes;
+
+/// After an I/O error, no file is created for this long.
+const RETRY: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Scratch {
+    dir: PathBuf,
+    /// The sum of the sizes that the files may reach.
+    reserved: Arc<AtomicU64>,
+    failed: Mutex<Option<Instant>>,
+    pub(super) mirrors: Slots<Mirror>,
+    pub(super) spills: Slots<Spill>,
+}
+
+/// A file, and its share of the disk space.
+pub(super) struct ScratchFile {
+    pub(super) file: File,
+    bytes: u64,
+    reserved: Arc<AtomicU64>,
+}
+
+impl Drop for ScratchFile {
+    fn drop(&mut self) {
+        self.reserved.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Scratch {
+    pub(super) fn new(dir: PathBuf) -> Scratch {
+        Scratch { dir, ..Scratch::default() }
+    }
+
+    /// A file for up to `bytes`, if the disk can easily spare them.
+    pub(super) fn create(&self, bytes: u64) -> Option<ScratchFile> {
+        // Twice what keeping it takes, so that the next sweep does not delete it.
+        if self.has_failed() || !self.can_spare(2 * (self.reserved.load(Relaxed) + bytes)) {
+            return None;
+        }
+        let file = tempfile::tempfile_in(&self.dir).inspect_err(|error| self.fail(error)).ok()?;
+        self.reserved.fetch_add(bytes, Relaxed);
+        Some(ScratchFile { file, bytes, reserved: self.reserved.clone() })
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.lock().is_some_and(|at| at.elapsed() < RETRY)
+    }
+
+    /// Reports an error of one of the files, and deletes them all.
+    pub(super) fn fail(&self, error: &std::io::Error) {
+        warn!(%error, dir = %self.dir.display(), "cannot use a temporary file; reading history files directly");
+        *self.failed.lock() = Some(Instant::now());
+        self.retain(|_| false);
+    }
+
+    /// Deletes the files that have expired or whose layer was replaced, or all if the disk is filling up.
+    pub(super) fn sweep(&self, is_listed: impl Fn(&Arc<Layer>) -> bool) {
+        let reserved = self.reserved.load(Relaxed);
+        let has_room = reserved == 0 || self.can_spare(reserved);
+        self.retain(|layer| has_room && is_listed(layer));
+    }
+
+    fn retain(&self, keep: impl Fn(&Arc<Layer>) -> bool) {
+        self.mirrors.retain(&keep);
+        self.spills.retain(&keep);
+    }
+
+    /// Whether optional work may take this much disk space.
+    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+        free_bytes(&self.dir).is_ok_and(|free| policy::can_spare(free, bytes))
+    }
+}
+
+struct Slot<T> {
+    layer: Arc<Layer>,
+    value: Arc<T>,
+    expires: Instant,
+}
+
+/// The files of one kind. They are closed outside the lock, because freeing their blocks takes long.
+pub(super) struct Slots<T>(Mutex<Vec<Slot<T>>>);
+
+impl<T> Default for Slots<T> {
+    fn default() -> Slots<T> {
+        Slots(Mutex::default())
+    }
+}
+
+impl<T> Slots<T> {
+    /// Finds a file of `layer`, and makes it expire after `lifetime`.
+    pub(super) fn renew(
+        &self,
+        layer: &Layer,
+        lifetime: Duration,
+        is_wanted: impl Fn(&T) -> bool,
+    ) -> Option<Arc<T>> {
+        let mut slots = self.0.lock();
+        let slot = slots.iter_mut().find(|slot| slot.layer.id == layer.id && is_wanted(&slot.value))?;
+        slot.expires = Instant::now() + lifetime;
+        Some(slot.value.clone())
+    }
+
+    /// The number of files that do not expire within `duration`.
+    pub(super) fn lasting(&self, duration: Duration) -> usize {
+        self.0.lock().iter().filter(|slot| slot.expires > Instant::now() + duration).count()
+    }
+
+    /// Adds a file. Beyond `count_max`, it replaces the one that expires first.
+    pub(super) fn add(&self, layer: &Arc<Layer>, value: T, lifetime: Duration, count_max: usize) -> Arc<T> {
+        let (value, mut slots) = (Arc::new(value), self.0.lock());
+        slots.sort_by_key(|slot| slot.expires);
+        let replaced = (slots.len() >= count_max).then(|| slots.remove(0));
+        slots.push(Slot { layer: layer.clone(), value: value.clone(), expires: Instant::now() + lifetime });
+        drop((slots, replaced));
+        value
+    }
+
+    pub(super) fn retain(&self, keep: &impl Fn(&Arc<Layer>) -> bool) {
+        let is_unused = |slot: &mut Slot<T>| slot.expires <= Instant::now() || !keep(&slot.layer);
+        let unused = Vec::from_iter(self.0.lock().extract_if(.., is_unused));
+        drop(unused);
+    }
+}
