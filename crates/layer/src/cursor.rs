@@ -1,5 +1,6 @@
 //! Reads a layer.
 
+use std::cmp::Ordering;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -18,7 +19,7 @@ use crate::{LayerName, corrupt};
 /// The end of a Parquet file: its footer's length, and a magic number.
 const TAIL_BYTES: u64 = 8;
 const VERIFIED_BYTES: u64 = 256 << 10;
-const RESTART_LEAVES: usize = 16;
+const RESTART_LEAVES: usize = 8;
 
 /// The bytes of a layer.
 pub trait ReadAt {
@@ -207,12 +208,14 @@ impl<R: ReadAt> Cursor<R> {
             }
             self.leaf = Leaf::new(leaf.map(|leaf| self.read(leaf)).transpose()?.unwrap_or_default());
         }
-        while self.advance()? && *self.run().shard <= *shard {
-            match self.run() {
-                run if run.shard != shard => {}
-                run if run.seqnos.end <= seqno => found = Found::Later,
-                run if run.seqnos.start <= seqno => return Ok(Found::Here),
-                _ => return Ok(Found::Earlier),
+        while self.advance()? {
+            let Run { shard: name, seqnos, .. } = self.run();
+            match name[..].cmp(shard) {
+                Ordering::Less => {}
+                Ordering::Greater => break,
+                Ordering::Equal if seqnos.end <= seqno => found = Found::Later,
+                Ordering::Equal if seqnos.start <= seqno => return Ok(Found::Here),
+                Ordering::Equal => return Ok(Found::Earlier),
             }
         }
         Ok(found)

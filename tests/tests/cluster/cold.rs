@@ -84,12 +84,16 @@ pub(crate) fn files(node: &Node) -> Vec<PathBuf> {
     layers::list(&dir).unwrap().iter().map(|name| dir.join(name.to_string())).collect()
 }
 
-/// Flips a bit in the first row group of a node's first history file.
+/// Flips a bit in the first row group of a node's first history file. It is in the page directory, which all reads use.
 pub(crate) fn corrupt_first_file(node: &Node) {
     // After a crash, a merged file can lie beside those that it replaces.
-    let file = &layers::LayerStore::open(&node.data_dir(), Default::default()).unwrap().layers()[0].path;
-    let byte = fs::read(file).unwrap()[100];
-    fs::File::options().write(true).open(file).unwrap().write_all_at(&[byte ^ 1], 100).unwrap();
+    let layer = layers::LayerStore::open(&node.data_dir(), Default::default()).unwrap().layers()[0].clone();
+    let file = fs::File::options().read(true).write(true).open(&layer.path).unwrap();
+    let mut cursor = headwater_layer::Cursor::open(file, &layer.name.range()).unwrap();
+    assert!(cursor.advance().unwrap());
+    let ((file, offset, bytes), mut byte) = (cursor.place(), [0]);
+    file.read_exact_at(&mut byte, offset + bytes - 1).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset + bytes - 1).unwrap();
 }
 
 /// The RW's first history file, replaced by a pipe. Opening it blocks, like a disk that hangs.

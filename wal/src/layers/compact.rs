@@ -143,7 +143,7 @@ impl Worker {
         let (until, mut count) = (Instant::now() + limit, 0);
         for group in clustering::groups(fragments, bytes_min) {
             let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), applied());
-            if began > until || !self.store.scratch.can_spare(bytes) {
+            if began > until || !self.store.has_room() || !self.store.scratch.can_spare(bytes) {
                 break;
             }
             self.rewrite(&layers[group.clone()], &usages[group])?;

@@ -71,7 +71,7 @@ pub(super) fn collect(
     Ok(())
 }
 
-/// Attributes a read error to the layer's file. `ErrorKind::Other` comes from the feed's `Window` or a spill, and is unchanged.
+/// Attributes a read error to the layer's file. `ErrorKind::Other` comes from the feed's `Window`, and is unchanged.
 fn failed(store: &LayerStore, layer: &Arc<Layer>, error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::Other {
         error
@@ -97,18 +97,22 @@ impl Part<'_> {
         let mut spill = self.renew_spill(SPILL_LIFETIME);
         // A window that searches for a time is small only once.
         if spill.is_none() && window.after().since_ms == 0 {
-            let (memory, name) = (self.memory()?, self.layer.name);
+            let ((count, bytes), name) = (self.size()?, self.layer.name);
             let share = name.to.min(window.end()).since(self.done) as f64 / name.to.since(name.from) as f64;
-            if memory as f64 * share > window.room() as f64 * WINDOWS_MAX {
+            if changes_memory(count, bytes) as f64 * share > window.room() as f64 * WINDOWS_MAX {
                 if !is_first {
                     return Ok(self.done);
                 }
-                spill = self.spill(memory, window)?;
+                spill = self.spill(count, bytes, window)?;
             }
         }
-        if let Some(spill) = spill {
-            return self.read_spill(&spill, window);
+        match spill {
+            Some(spill) => self.read_spill(&spill, window),
+            None => self.read_directly(window),
         }
+    }
+
+    fn read_directly(&self, window: &mut Window<'_>) -> io::Result<Lsn> {
         self.for_each_entry(window, 0, |window, shard, entry, meta| self.push(window, shard, entry, meta))?;
         Ok(self.layer.name.to)
     }
@@ -125,16 +129,16 @@ impl Part<'_> {
         Ok(())
     }
 
-    /// The memory that all the layer's entries under the prefixes would take in a window. It reads only the index.
-    fn memory(&self) -> io::Result<u64> {
-        let mut memory = 0;
+    /// The number of all the layer's entries under the prefixes, and the size of their names and data. It reads only the index.
+    fn size(&self) -> io::Result<(u64, u64)> {
+        let (mut count, mut bytes) = (0, 0);
         self.for_each_run(|cursor| {
             let run = cursor.run();
-            let count = run.seqnos.end - run.seqnos.start;
-            memory += changes_memory(count, count * run.shard.len() as u64 + run.data_bytes);
+            let entries = run.seqnos.end - run.seqnos.start;
+            (count, bytes) = (count + entries, bytes + entries * run.shard.len() as u64 + run.data_bytes);
             Ok(())
         })?;
-        Ok(memory)
+        Ok((count, bytes))
     }
 
     /// Visits the live entries that have an LSN, also those up to `done`. The caller holds `memory` beside the window.
@@ -187,11 +191,13 @@ impl Part<'_> {
     }
 
     /// Writes a spill, which other feeds of the same prefixes share. `None` if there is no room for it.
-    fn spill(&self, memory: u64, window: &mut Window<'_>) -> io::Result<Option<Arc<Spill>>> {
+    fn spill(&self, count: u64, bytes: u64, window: &mut Window<'_>) -> io::Result<Option<Arc<Spill>>> {
         let scratch = &self.store.scratch;
-        // Feeds that replaced each other's spills would write one for every window.
-        let has_slot = scratch.spills.lasting(SPILL_GRACE) < SPILLS_MAX;
-        let Some(out) = has_slot.then(|| scratch.create(memory)).flatten() else { return Ok(None) };
+        let (has_slot, memory) =
+            (scratch.spills.has_room(SPILL_LIFETIME, SPILLS_MAX), changes_memory(count, bytes));
+        let Some(out) = has_slot.then(|| scratch.create(Spill::bytes_max(count, bytes))).flatten() else {
+            return Ok(None);
+        };
         let mut builder = Builder::new(out, self.prefixes, self.layer.name.range(), memory, window.room());
         let mut written = Ok(());
         self.for_each_entry(window, builder.memory(), |_, shard, entry, meta| {
@@ -200,14 +206,18 @@ impl Part<'_> {
             }
         })?;
         let spill = written.and_then(|()| builder.finish()).inspect_err(|error| scratch.fail(error)).ok();
-        Ok(spill.map(|spill| scratch.spills.add(self.layer, spill, SPILL_LIFETIME, SPILLS_MAX)))
+        // Another feed may have written the same one meanwhile.
+        let add = || Some(scratch.spills.add(self.layer, spill?, SPILL_LIFETIME, SPILLS_MAX));
+        Ok(self.renew_spill(SPILL_LIFETIME).or_else(add))
     }
 
     /// Adds the next bucket, and those that fit after it.
     fn read_spill(&self, spill: &Spill, window: &mut Window<'_>) -> io::Result<Lsn> {
         let mut done = self.done;
         for (bucket, end) in spill.buckets_after(self.done) {
-            if done >= window.end() || (done > self.done && bucket.memory > window.room()) {
+            // A window that searches for a time takes nothing of the buckets before that.
+            let fits = bucket.memory <= window.room() || window.after().since_ms > 0;
+            if done >= window.end() || (done > self.done && !fits) {
                 return Ok(done);
             }
             let mut link = bucket.last;
@@ -220,8 +230,11 @@ impl Part<'_> {
                     }
                     Ok(())
                 });
-                link =
-                    previous.inspect_err(|error| self.store.scratch.fail(error)).map_err(io::Error::other)?;
+                let Ok(previous) = previous.inspect_err(|error| self.store.scratch.fail(error)) else {
+                    window.forget_after(self.done);
+                    return self.read_directly(window);
+                };
+                link = previous;
             }
             done = end;
         }

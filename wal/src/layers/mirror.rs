@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_layer::ReadAt;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Layer;
@@ -22,7 +23,7 @@ const MIRRORS_MAX: usize = 4;
 /// Longer than the longest pause between two passes or surveys.
 const LIFETIME: Duration = Duration::from_secs(15 * 60);
 const BLOCK_BYTES: usize = 16 << 10;
-/// A reader downloads as many blocks ahead as it has downloaded so far, up to this number.
+/// A reader downloads as many blocks ahead as it has downloaded in a row, up to this number.
 const AHEAD_BLOCKS_MAX: usize = 128;
 
 /// A sparse copy of a layer.
@@ -41,6 +42,7 @@ impl Mirror {
     }
 
     fn create(scratch: &Scratch, layer: &Arc<Layer>, size: u64) -> Option<Arc<Mirror>> {
+        scratch.mirrors.has_room(LIFETIME, MIRRORS_MAX).then_some(())?;
         let blocks = (0..size.div_ceil(BLOCK_BYTES as u64)).map(|_| NOT_STORED.into()).collect();
         Some(scratch.mirrors.add(
             layer,
@@ -83,21 +85,26 @@ pub(super) struct Mirrored {
     scratch: Arc<Scratch>,
     /// Set by the first read. Most readers need only the stub.
     mirror: OnceLock<Option<Arc<Mirror>>>,
-    downloaded_blocks: AtomicU64,
+    /// The blocks of the latest downloads without a gap.
+    streak: Mutex<Range<usize>>,
 }
 
 impl Mirrored {
     pub(super) fn new(object: Object, layer: &Arc<Layer>, scratch: &Arc<Scratch>) -> Mirrored {
-        let (mirror, downloaded_blocks) = Default::default();
-        Mirrored { object, layer: layer.clone(), scratch: scratch.clone(), mirror, downloaded_blocks }
+        let (mirror, streak) = Default::default();
+        Mirrored { object, layer: layer.clone(), scratch: scratch.clone(), mirror, streak }
     }
 
     /// Downloads and stores the first of `blocks`, and the missing ones that follow it.
     fn download(&self, mirror: &Mirror, blocks: Range<usize>) -> io::Result<Bytes> {
-        let wanted = blocks.len().max(self.downloaded_blocks.load(Relaxed) as usize).min(AHEAD_BLOCKS_MAX);
+        let mut streak = self.streak.lock();
+        if streak.end != blocks.start {
+            *streak = blocks.start..blocks.start;
+        }
+        let wanted = blocks.len().max(streak.len()).min(AHEAD_BLOCKS_MAX);
         let count = 1 + (1..wanted).take_while(|next| mirror.lacks(blocks.start + next)).count();
         let bytes = self.object.request(mirror.range_of(blocks.start..blocks.start + count))?()?;
-        self.downloaded_blocks.fetch_add(count as u64, Relaxed);
+        streak.end += count;
         if let Err(error) = mirror.store(blocks.start, &bytes) {
             self.scratch.fail(&error);
         }

@@ -45,11 +45,11 @@ impl Limits {
         if self.quota == u64::MAX { 8 << 20 } else { (self.quota / 32).clamp(1 << 20, 64 << 20) }
     }
 
-    /// The size from which layers are clustered. Writing one takes up to a tenth of its size in memory. `None` if they are
-    /// offloaded before there is that much.
+    /// The size from which layers are clustered. Writing one takes up to a tenth of its size in memory. `None` if
+    /// offloading such a layer would take the recent history from the disk.
     pub(super) fn clustered_bytes(self) -> Option<u64> {
         let bytes = (self.quota / 2).clamp(MERGED_BYTES_MAX, 2 * LAYER_BYTES_MAX);
-        self.offload_above.is_none_or(|local| local >= bytes).then_some(bytes)
+        self.offload_above.is_none_or(|local| local >= 4 * bytes).then_some(bytes)
     }
 
     /// The least evictable memory, in bytes, that justifies writing a layer.

@@ -78,8 +78,9 @@ impl Search<'_> {
             }
             let was_offloaded = runs.iter().any(|(index, _)| self.layers[*index].is_offloaded());
             // The pages of all runs are requested before the first is awaited, as their directories were.
-            let selections =
-                Vec::from_iter(runs.iter().map(|(_, cursor)| select(cursor, &left, runs.len() > 1)));
+            let selections = Vec::from_iter(
+                runs.iter().enumerate().map(|(place, (_, cursor))| select(cursor, &left, place > 0)),
+            );
             for ((index, cursor), selection) in runs.into_iter().zip(selections) {
                 let large = self.store.readers.lock_if_large(&cursor);
                 let run = selection.and_then(|selection| cursor.read_selected(selection));
@@ -110,7 +111,7 @@ impl Search<'_> {
     /// Finds the next runs with the seqnos `left`, and starts to read them. An error after the first run only shortens
     /// the result.
     fn prefetch(&mut self, mut left: Range<u64>, mut memory: u64) -> io::Result<Vec<Position>> {
-        let (mut runs, is_descending) = (Vec::new(), self.read.is_descending);
+        let (mut runs, is_descending) = (Vec::with_capacity(PREFETCHED_MAX), self.read.is_descending);
         while !left.is_empty()
             && runs.len() < PREFETCHED_MAX
             && self.opened < OPENED_MAX

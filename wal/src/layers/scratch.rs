@@ -18,6 +18,8 @@ use crate::reserve::free_bytes;
 
 /// After an I/O error, no file is created for this long.
 const RETRY: Duration = Duration::from_secs(60);
+/// A file counts as in use for this long after each use.
+const IN_USE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Scratch {
@@ -116,9 +118,10 @@ impl<T> Slots<T> {
         Some(slot.value.clone())
     }
 
-    /// The number of files that do not expire within `duration`.
-    pub(super) fn lasting(&self, duration: Duration) -> usize {
-        self.0.lock().iter().filter(|slot| slot.expires > Instant::now() + duration).count()
+    /// Whether a new file would replace none that is in use. Readers that displaced each other's would never reuse one.
+    pub(super) fn has_room(&self, lifetime: Duration, count_max: usize) -> bool {
+        let renewed = |slot: &&Slot<T>| slot.expires + IN_USE > Instant::now() + lifetime;
+        self.0.lock().iter().filter(renewed).count() < count_max
     }
 
     /// Adds a file. Beyond `count_max`, it replaces the one that expires first.

@@ -51,6 +51,11 @@ pub(super) struct Spill {
 }
 
 impl Spill {
+    /// The largest file for `count` entries with `bytes` of names and data.
+    pub(super) fn bytes_max(count: u64, bytes: u64) -> u64 {
+        count * (ENTRY_BYTES + LINK_BYTES) as u64 + bytes
+    }
+
     /// The buckets that can have entries after `done`, each with the end of its LSNs.
     pub(super) fn buckets_after(&self, done: Lsn) -> impl Iterator<Item = (Bucket, Lsn)> {
         let ends = (1..).map(|count| self.range.start.advance(count * self.width).min(self.range.end));

@@ -57,10 +57,16 @@ impl HttpService for Hedged {
             return self.client.execute(request).await;
         }
         let progress = Mutex::new(Instant::now());
+        let attempt = async |is_first: bool| match self.attempt(request.clone(), &progress).await {
+            Ok(response) if response.status().is_success() => Ok(response),
+            failure if is_first => failure,
+            // A busy bucket may refuse the repetition, and still answer the first request.
+            _ => std::future::pending().await,
+        };
         let mut attempts = FuturesUnordered::new();
         for delay in self.delays {
             *progress.lock() = Instant::now();
-            attempts.push(self.attempt(request.clone(), &progress));
+            attempts.push(attempt(attempts.is_empty()));
             let due = || *progress.lock() + delay;
             while Instant::now() < due() {
                 if let Ok(result) = timeout_at(due(), attempts.select_next_some()).await {
@@ -68,7 +74,7 @@ impl HttpService for Hedged {
                 }
             }
         }
-        attempts.push(self.attempt(request, &progress));
+        attempts.push(attempt(false));
         attempts.select_next_some().await
     }
 }
@@ -81,18 +87,34 @@ mod tests {
 
     use super::*;
 
-    /// The first attempt gets nothing, and the second half of its body.
+    const RESPONSE: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\ndata";
+
     #[tokio::test]
     async fn a8_a_read_is_repeated_if_its_headers_or_its_body_stall() {
+        assert_succeeds([&RESPONSE[..RESPONSE.len() - 2], "", RESPONSE]).await;
+    }
+
+    #[tokio::test]
+    async fn a8_a_refused_repetition_does_not_fail_the_read() {
+        assert_succeeds([
+            "",
+            "HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            RESPONSE,
+        ])
+        .await;
+    }
+
+    /// Each attempt receives the next of `responses`, and then nothing.
+    async fn assert_succeeds(responses: [&'static str; 3]) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
         let _server = tokio::spawn(async move {
-            let (response, mut open) = ("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\ndata", Vec::new());
-            for length in [0, response.len() - 2, response.len()] {
+            let mut open = Vec::new();
+            for response in responses {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 assert!(socket.read(&mut [0; 1024]).await.unwrap() > 0);
-                socket.write_all(&response.as_bytes()[..length]).await.unwrap();
+                socket.write_all(response.as_bytes()).await.unwrap();
                 open.push(socket);
             }
             open

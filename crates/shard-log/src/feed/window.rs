@@ -65,6 +65,13 @@ impl<'a> Window<'a> {
         self.end = self.end.min(lsn);
     }
 
+    /// Drops its changes after `lsn`, for the caller to push them again.
+    pub fn forget_after(&mut self, lsn: Lsn) {
+        let end = std::mem::replace(&mut self.end, lsn);
+        self.drop_past_end();
+        self.end = end;
+    }
+
     /// The memory that it has left.
     pub fn room(&self) -> u64 {
         self.memory_max.saturating_sub(self.memory)

@@ -100,7 +100,8 @@ async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
         waiting.spawn(async move { drop(connection.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await) });
         waiting.spawn(async move { drop(read(&client, "", Beginning).await) });
     }
-    eventually("all of the archive's readers hang", async || (hung.load(Relaxed) >= 10).then_some(())).await;
+    // A8: each sends its request three times.
+    eventually("all of the archive's readers hang", async || (hung.load(Relaxed) >= 30).then_some(())).await;
 
     let middle = archived(&cluster.rw).await;
     fill(&cluster, 200..600).await;
