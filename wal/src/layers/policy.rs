@@ -9,6 +9,8 @@ use headwater_shard_log::Census;
 pub(super) const LAYER_BYTES_MAX: u64 = 64 << 20;
 /// Layers are merged up to this size because they are small.
 const MERGED_BYTES_MAX: u64 = 16 << 20;
+/// What one request to the archive reads in any case.
+const REQUEST_BYTES: u64 = 64 << 10;
 const MERGED_MIN: usize = 8;
 pub(super) const MERGED_MAX: usize = 32;
 /// The free disk space that optional work leaves to the log in any case.
@@ -99,7 +101,8 @@ impl Usage {
     /// Whether to wait with a large or offloaded layer from which retention is removing entries. Rewriting it at each half
     /// would write all of it once more; at each quarter, a third.
     pub(super) fn awaits_expiry(self, is_offloaded: bool) -> bool {
-        (is_offloaded || self.total > MERGED_BYTES_MAX) && 4 * self.live >= self.total
+        let cheap_bytes = if is_offloaded { REQUEST_BYTES } else { MERGED_BYTES_MAX };
+        self.total > cheap_bytes && 4 * self.live >= self.total
     }
 }
 
