@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::{Change, ShardLog, entries_memory, metas_memory};
+use headwater_shard_log::{Change, ColdStore, ShardLog, entries_memory, metas_memory};
 
 use crate::checkpoint;
 use crate::data_dir::DataDir;
@@ -33,11 +33,17 @@ pub(crate) struct Budget<'a> {
     /// Those entries are loaded with empty data. None survives recovery, because replay reaches the records that remove
     /// them, and a shard name never reuses a seqno.
     cuts: HashMap<ShardName, u64>,
+    /// The shards are only measured, so each keeps just its last entry.
+    pub(crate) only_counts: bool,
 }
 
 impl Budget<'_> {
     pub(crate) fn unlimited() -> Budget<'static> {
-        Budget { bytes_max: u64::MAX, observe: &|_| {}, cuts: HashMap::new() }
+        Budget { bytes_max: u64::MAX, observe: &|_| {}, cuts: HashMap::new(), only_counts: false }
+    }
+
+    pub(crate) fn counting() -> Budget<'static> {
+        Budget { only_counts: true, ..Budget::unlimited() }
     }
 
     /// Whether the entry outlives recovery.
@@ -113,7 +119,7 @@ impl DataDir {
         observe: &dyn Fn(u64),
     ) -> Result<Option<RecoveredState>, OpenError> {
         if lean_above > 0 {
-            let budget = Budget { bytes_max: lean_above.min(bytes_max), observe, cuts: HashMap::new() };
+            let budget = Budget { bytes_max: lean_above.min(bytes_max), observe, ..Budget::unlimited() };
             match self.recover_state(cluster, limits, bytes_max, &budget) {
                 Err(OpenError::Io(error)) if error.source.kind() == ErrorKind::OutOfMemory => {
                     tracing::info!("recovery exceeds the memory limit; retrying without removed entries");
@@ -126,7 +132,7 @@ impl DataDir {
             cluster,
             limits,
             bytes_max,
-            &Budget { bytes_max, observe, cuts: self.cuts(cluster)? },
+            &Budget { bytes_max, observe, cuts: self.cuts(cluster)?, only_counts: false },
         )
     }
 
@@ -158,6 +164,7 @@ impl DataDir {
                 record.apply_with(applier).map_err(|violation| violation.to_string())?;
                 if log.memory_bytes() > evict_at {
                     log.evict(store.end());
+                    store.evict_stored_heads(&log);
                     let used = log.memory_bytes();
                     evict_at = used
                         + (used / 4)

@@ -53,6 +53,9 @@
 //! A shard's last run ends with its head. If a run starts past the end of the previous one, the shard was
 //! truncated or evicted in between: the earlier runs are discarded, and the shard starts with this one.
 //!
+//! An idle shard (format 4) is one run without entries or words, which starts after its head. Its name is followed by a
+//! u32 length and its [encoding](headwater_shard_log::Shard::encode_idle).
+//!
 //! | byte | size | trailer |
 //! | --- | --- | --- |
 //! | 0 | 8 | magic: `HEADEND` and a zero |
@@ -89,7 +92,7 @@ pub use checkpointer::{Checkpointer, Sources};
 pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
 pub(crate) use load::{Missing, load_within, verify_while};
-pub use load::{evicted_memory, load, load_available, verify};
+pub use load::{evicted_memory, load, load_available, resident_memory, verify};
 pub use write::{write, write_quiescent, write_with_pauses};
 
 #[allow(deprecated)]

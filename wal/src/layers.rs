@@ -6,7 +6,7 @@
 //! | Thread | Job | Sleeps on |
 //! | --- | --- | --- |
 //! | `history-write` | Writes the oldest resident entries to a layer, and evicts them. | A parker |
-//! | `history-compact` | Merges layers, drops their removed entries, and corrects sizes. | A timer |
+//! | `history-compact` | Merges layers, drops their removed entries, corrects sizes, and closes unused files. | A timer |
 //! | `history-index`, after a join | Fetches the indexes of offloaded layers. | The archive |
 //! | `history-read`, on demand | Reads evicted entries for sessions, from the disk or the archive. | Its queue; it ends when idle |
 
@@ -25,6 +25,7 @@ mod maintenance;
 mod merge;
 mod mirror;
 mod policy;
+mod pressure;
 mod read;
 mod readers;
 mod scratch;
@@ -85,7 +86,7 @@ pub struct LayerStore {
     extending: Mutex<()>,
     /// Its link to the archive.
     pub offloading: Offloading,
-    pressure: evict::Pressure,
+    pressure: pressure::Pressure,
     readers: readers::Readers,
     cache: Arc<cache::Cache>,
     scratch: Arc<scratch::Scratch>,
@@ -225,6 +226,7 @@ impl LayerStore {
 pub fn status(log: &ShardLog, store: Option<&LayerStore>) -> Option<HistoryStatus> {
     let mut status = HistoryStatus::default();
     (status.entries, status.data_bytes) = log.evicted();
+    status.idle_shards = log.idle_shards();
     let Some(store) = store else {
         // These entries could not be loaded. The number of missing files is not kept.
         status.corrupt_files = 1;
@@ -239,6 +241,7 @@ pub fn status(log: &ShardLog, store: Option<&LayerStore>) -> Option<HistoryStatu
     }
     (status.read_bytes, status.written_bytes) =
         (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
+    status.evictable_head_bytes = store.pressure.excess_heads(store.limits, true);
     status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
     let Offloading { bytes, fetched_bytes, error, .. } = &store.offloading;
     (status.offloaded_bytes, status.fetched_bytes) = (bytes.load(Relaxed), fetched_bytes.load(Relaxed));
@@ -290,6 +293,14 @@ impl ColdStore for LayerStore {
     }
 
     fn unevictable(&self) -> u64 {
-        self.pressure.unevictable()
+        self.pressure.kept().saturating_sub(self.pressure.excess_heads(self.limits, true))
+    }
+
+    fn evict_stored_heads(&self, log: &ShardLog) {
+        self.evict_heads_in_recovery(log);
+    }
+
+    fn may_restore_head(&self, used: u64) -> bool {
+        self.limits.may_restore_head(used)
     }
 }

@@ -67,7 +67,9 @@ impl Read for HeadQuery<'_> {
     type Result = Head;
 
     #[inline]
-    fn local(self, (entry, _, reflects): Self::Output, _: Option<Bounds>, _: &Selection) -> Found<Head> {
+    fn local(self, output: Self::Output, _: Option<Bounds>, _: &Selection) -> Found<Head> {
+        // H7: an evicted head could not be copied.
+        let (entry, _, reflects) = output.ok()?;
         Some((Head { entry, reflects }, reflects.lsn))
     }
 
@@ -113,7 +115,8 @@ impl Read for HeadsQuery<'_> {
 
     fn local(self, output: Self::Output, _: Option<Bounds>, selection: &Selection) -> Found<Heads> {
         let (shards, _, reflects) = output.ok()?;
-        let has_all = shards.iter().flatten().all(|shard| is_complete(shard, selection));
+        let has_all =
+            !self.lacks_data(&shards) && shards.iter().flatten().all(|shard| is_complete(shard, selection));
         has_all.then(|| (Heads::new(shards, reflects), reflects.lsn))
     }
 

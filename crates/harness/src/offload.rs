@@ -4,14 +4,12 @@ use std::time::{Duration, Instant};
 
 use headwater_client::ClientError;
 use headwater_protocol::Consistency;
+pub use headwater_protocol::limits::CACHE_AGE_MAX;
 use headwater_protocol::status::HistoryStatus;
 
 use crate::cluster::Node;
 use crate::health::{poll_interval, report};
 use crate::snapshot::snapshot;
-
-/// How long a node serves offloaded entries from its cache (H9).
-pub const CACHE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Waits until the node reports no problem with its history files. Returns the bytes that it then reads from the archive
 /// for a scan of all shards.

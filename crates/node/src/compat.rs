@@ -189,7 +189,9 @@ impl SnapshotQuery {
         // Callers rely on an immediate answer after an immediate barrier, so this neither yields nor calls `unblock`.
         let read = move |listing: Reply| {
             let Some(barrier) = listing.reflects() else { return listing };
-            let reply = self.0.read_at_once(log.blocking_view(), barrier);
+            let reply = self.0.read_at_once(log.blocking_view(), barrier).unwrap_or_else(|_| {
+                Error::history_unreadable(barrier.lsn, "evicted heads need `Read::serve`").into()
+            });
             if log.loads() == loads { reply } else { loading(barrier.lsn).into() }
         };
         AnswerV2::of(match serve(Query::barrier()).handled(true) {

@@ -56,3 +56,6 @@ const _: () = assert!(
         < FRAME_BYTES_MAX
 );
 const _: () = assert!(SHARDS_NAMES_MAX as usize * (SHARD_NAME_BYTES_MAX + 2) < FRAME_BYTES_MAX);
+
+/// How long a node serves a block of a history file from its cache (H9).
+pub const CACHE_AGE_MAX: std::time::Duration = std::time::Duration::from_secs(5);

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 
 use headwater_protocol::feed::Cursor;
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Lsn, Served, ShardName};
+use headwater_protocol::{Entry, Lsn, PackedMeta, Served, ShardName};
 
 use crate::feed::{Effort, Meter, Reader, Sorted};
-use crate::{Bounds, ColdStore, LogFormat, Pin, PrefixWatch, ShardLog, View, ViewScope, Watch, Whole};
+use crate::{Bounds, ColdStore, LogFormat, Pin, PrefixWatch, Shard, ShardLog, View, ViewScope, Watch, Whole};
 
 /// A [`ShardLog`] without the methods that block during a long commit. Shards and names are readable only through a
 /// [`View`], so a task cannot forget to wait (C3).
@@ -82,6 +82,17 @@ impl AsyncLog {
     #[inline]
     pub fn reflects(&self, bounds: Option<Bounds>, position: Lsn, served: Served) -> Reflects {
         self.0.reflects(bounds, position, served)
+    }
+
+    /// See [`ShardLog::note_read`].
+    #[inline]
+    pub fn note_read(&self, shard: &Shard, position: Lsn) {
+        self.0.note_read(shard, position);
+    }
+
+    /// See [`ShardLog::restore_head`].
+    pub fn restore_head(&self, name: &ShardName, head: &Entry, meta: PackedMeta) {
+        self.0.restore_head(name, head, meta);
     }
 
     /// See [`ShardLog::watch`].

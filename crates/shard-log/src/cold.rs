@@ -4,6 +4,8 @@ use std::ops::{Range, RangeInclusive};
 
 use headwater_protocol::{Lsn, Seqno};
 
+use crate::packed::{put, take};
+
 /// More marks shorten the search for an entry's layer, and take 16 bytes each.
 const MARKS_MAX: usize = 32;
 /// The memory of a [`Cold`] without its marks, with the headers of both allocations.
@@ -11,7 +13,7 @@ const COLD_BYTES: u64 = 96;
 
 /// The oldest entries of a shard, which are only in layers. Its size does not grow with their number (H1).
 ///
-/// - `seqnos` is not empty, and ends at the shard's first resident entry.
+/// - `seqnos` is not empty, and ends at the shard's first resident entry, or after the head of an idle one.
 /// - `marks` holds the LSNs of some seqnos, ascending. Only the first is at or below `seqnos.start`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cold {
@@ -69,7 +71,7 @@ impl Cold {
         self.is_exact
     }
 
-    /// The LSN of the last entry. Up to the LSN at which the shard was loaded, it may be only an upper bound.
+    /// The LSN of the last entry. Up to the LSN at which the shard was loaded or last idle, it may be only an upper bound.
     pub fn last_lsn(&self) -> Lsn {
         self.last_lsn
     }
@@ -107,28 +109,73 @@ impl Cold {
     /// Decodes the entries below `end`. `None` if the words break an invariant.
     pub fn from_words(words: &[u64], end: Seqno) -> Option<Cold> {
         let (&[lo, data_bytes, is_exact, last_lsn], marks) = words.split_first_chunk()?;
-        let (marks @ [[first, _], later @ ..], []) = marks.as_chunks() else { return None };
-        let is_valid = words.len() <= Cold::WORDS_MAX
-            && is_exact <= 1
-            && (*first..end.get()).contains(&lo)
-            && later.iter().all(|[seqno, _]| (lo + 1..end.get()).contains(seqno))
-            && marks.iter().all(|[_, lsn]| *lsn <= last_lsn)
-            && marks.is_sorted_by(|a, b| a[0] < b[0] && a[1] <= b[1]);
-        is_valid.then(|| Cold {
+        let ((marks, []), 0..=1) = (marks.as_chunks(), is_exact) else { return None };
+        let cold = Cold {
             seqnos: lo..end.get(),
             data_bytes,
             is_exact: is_exact == 1,
             last_lsn: Lsn::new(last_lsn),
             marks: marks.iter().map(|[seqno, lsn]| (*seqno, Lsn::new(*lsn))).collect(),
             first_ms: 0,
-        })
+        };
+        cold.is_valid().then_some(cold)
+    }
+
+    /// Like [`Cold::to_words`], in fewer bytes. Each mark is the difference from the next.
+    pub(crate) fn pack(&self, out: &mut Vec<u8>) {
+        put(
+            out,
+            [self.len(), self.data_bytes, self.last_lsn.get(), 2 * self.marks() + u64::from(self.is_exact)],
+        );
+        let mut next = (self.seqnos.end, self.last_lsn);
+        for mark in self.marks.iter().rev() {
+            put(out, [next.0 - mark.0, next.1.get().wrapping_sub(mark.1.get())]);
+            next = *mark;
+        }
+    }
+
+    /// Decodes the entries below `end`. The caller checks [`Cold::is_valid`] if the input comes from outside.
+    pub(crate) fn unpack(input: &mut &[u8], end: u64) -> Option<Cold> {
+        let [len, data_bytes, last_lsn, flags] = take(input)?;
+        let count = usize::try_from(flags / 2).ok().filter(|count| *count <= MARKS_MAX)?;
+        let (mut marks, mut next) = (vec![(0, Lsn::ZERO); count], (end, last_lsn));
+        for mark in marks.iter_mut().rev() {
+            let [seqnos, lsns] = take(input)?;
+            next = (next.0.checked_sub(seqnos)?, next.1.wrapping_sub(lsns));
+            *mark = (next.0, Lsn::new(next.1));
+        }
+        let (seqnos, last_lsn) = (end.checked_sub(len)?..end, Lsn::new(last_lsn));
+        Some(Cold { seqnos, data_bytes, is_exact: flags % 2 == 1, last_lsn, marks, first_ms: 0 })
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        let ([(first, _), later @ ..], Range { start, end }) = (&self.marks[..], self.seqnos()) else {
+            return false;
+        };
+        self.marks.len() <= MARKS_MAX
+            && (*first..end).contains(&start)
+            && later.iter().all(|(seqno, _)| (start + 1..end).contains(seqno))
+            && self.marks.iter().all(|(_, lsn)| *lsn <= self.last_lsn)
+            && self.marks.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1)
+    }
+
+    pub(crate) fn marks(&self) -> u64 {
+        self.marks.len() as u64
+    }
+
+    /// Drops the last of several entries, which has `data_bytes`.
+    pub(crate) fn pop(&mut self, data_bytes: u64) {
+        self.seqnos.end -= 1;
+        self.data_bytes = self.data_bytes.saturating_sub(data_bytes);
+        self.marks.retain(|(seqno, _)| *seqno < self.seqnos.end);
     }
 
     pub(crate) fn len(&self) -> u64 {
         self.seqnos.end - self.seqnos.start
     }
 
-    pub(crate) fn memory(&self) -> u64 {
+    /// The memory that it takes in an active shard.
+    pub fn memory(&self) -> u64 {
         COLD_BYTES + (self.marks.capacity() * size_of::<(u64, Lsn)>()) as u64
     }
 
@@ -162,8 +209,9 @@ impl Cold {
 
     /// Sets the size of the entries that it had as `earlier`. If it has since lost some, that only tightens the bound.
     pub(crate) fn correct(&mut self, earlier: &Cold, data_bytes: u64) {
-        if earlier.seqnos.contains(&self.seqnos.start) {
-            self.data_bytes = self.data_bytes - earlier.data_bytes + data_bytes;
+        // If an idle shard's head has returned to memory since, this is smaller than `earlier`, or has begun anew.
+        if !self.is_exact && earlier.seqnos.contains(&self.seqnos.start) {
+            self.data_bytes = self.data_bytes.saturating_add(data_bytes).saturating_sub(earlier.data_bytes);
             self.is_exact = self.seqnos.start == earlier.seqnos.start;
         }
     }

@@ -20,7 +20,7 @@ impl ShardLog {
     #[deprecated(note = "use `last_name`, which includes deleted shards")]
     #[doc(hidden)]
     pub fn last_shard(&self) -> Option<ShardName> {
-        self.names.read().live.last().cloned()
+        self.names.read().last(&self.packed.read(), false)
     }
 
     #[deprecated(note = "use `view`")]

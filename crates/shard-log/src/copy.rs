@@ -11,7 +11,7 @@
 //! | Tag | Item | Fields |
 //! | --- | --- | --- |
 //! | 1 | An entry of the next shard, newest first | data |
-//! | 2 | The shard of the preceding entries; without any, a tombstone | name, head, LSN |
+//! | 2 | The shard of the preceding entries, lost or not; without any, a tombstone | name, head, LSN |
 //! | 3 | The end | consistency point |
 //! | 4 | The next shard's remaining entries, which a corrupt or missing layer cuts off (H7) | the words of a [`Cold`], as data |
 
@@ -22,9 +22,9 @@ use std::num::NonZero;
 use bytes::Bytes;
 use headwater_protocol::embedded::Selection;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
-use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
-use crate::{Cold, ColdRead, Entries, Shard, ShardLog, entries_memory};
+use crate::{Cold, ColdRead, Entries, Shard, ShardLog, entries_memory, not_loaded};
 
 const ENTRY: u64 = 1;
 const SHARD: u64 = 2;
@@ -79,11 +79,20 @@ fn write_entries(
     out: &mut impl Write,
 ) -> io::Result<(Seqno, Lsn)> {
     let first = |shard: &Shard| {
-        (shard.bounds(), shard.data_bytes(), slice(shard.entries_from(Seqno::ZERO), 0, newest))
+        let (bounds, cold) = (shard.bounds(), shard.cold().filter(|_| shard.is_idle()));
+        let wanted = (bounds.head.get() + 1).saturating_sub(newest)..u64::MAX;
+        let idle = cold.map(|cold| ColdRead::new(name, cold, wanted, true, SLICE_BYTES as u64));
+        (bounds, shard.data_bytes(), slice(shard.entries_from(Seqno::ZERO), 0, newest), idle)
     };
     let (bounds, mut bytes_left, mut entries) = loop {
-        if let Some(first) = log.read(name.as_str(), first) {
-            break first;
+        if let Some((bounds, bytes, resident, idle)) = log.read(name.as_str(), first) {
+            let Some(read) = idle else { break (bounds, bytes, resident) };
+            match read_cold(log, &read) {
+                Ok(entries) if !entries.is_empty() => break (bounds, bytes, entries),
+                _ if log.bounds(name.as_str()) != Some(bounds) => continue,
+                Err(error) if !is_corruption(&error) => return Err(error),
+                _ => return write_lost(out, &read.cold).map(|()| (bounds.head, bounds.lsn)),
+            }
         }
         // Without a tombstone, the shard has just been recreated.
         if let Some(tombstone) = log.tombstone(name.as_str()) {
@@ -104,14 +113,12 @@ fn write_entries(
             (resident, cold.map(|cold| ColdRead::new(name, cold, wanted, true, SLICE_BYTES as u64)))
         };
         entries = match (log.read(name.as_str(), next).unwrap_or_default(), log.store()) {
-            ((_, Some(read)), Some(store)) => match store.read(&read) {
-                Ok(entries) => entries.into_iter().map(|(entry, _)| entry.data).collect(),
+            ((_, Some(read)), Some(_)) => match read_cold(log, &read) {
+                Ok(entries) => entries,
                 Err(error) if is_corruption(&error) => {
                     let lost =
                         Seqno::new(end).ok().and_then(|end| read.cold.below(end, bounds.lsn, bytes_left));
-                    let words =
-                        Vec::from_iter(lost.ok_or(error)?.to_words().into_iter().map(u64::to_le_bytes));
-                    write_bytes(out, LOST, words.as_flattened())?;
+                    write_lost(out, &lost.ok_or(error)?)?;
                     break;
                 }
                 Err(error) => return Err(error),
@@ -120,6 +127,14 @@ fn write_entries(
         };
     }
     Ok((bounds.head, bounds.lsn))
+}
+
+fn read_cold(log: &ShardLog, read: &ColdRead) -> io::Result<Vec<Bytes>> {
+    Ok(log.store().ok_or_else(not_loaded)?.read(read)?.into_iter().map(|(entry, _)| entry.data).collect())
+}
+
+fn write_lost(out: &mut impl Write, lost: &Cold) -> io::Result<()> {
+    write_bytes(out, LOST, Vec::from_iter(lost.to_words().into_iter().map(u64::to_le_bytes)).as_flattened())
 }
 
 /// Any other error, such as an unavailable archive, fails the copy, which the replica then repeats.
@@ -163,7 +178,7 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                 entry_memory += entries_memory(1, data.len() as u64);
                 entries.push_front(data.into());
             }
-            LOST if !entries.is_empty() => {
+            LOST => {
                 let bytes = read_bytes(input, Cold::WORDS_MAX * 8)?;
                 lost = Some(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
             }
@@ -179,11 +194,15 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                     let shard = Shard::of(lo, lsn, std::mem::take(&mut entries), VecDeque::new());
                     log.install_shard(name, shard.with_cold(cold.transpose().map_err(invalid)?));
                     entry_memory = 0;
+                } else if let Some(words) = lost.take() {
+                    let cold = head.next().and_then(|end| Cold::from_words(&words, end));
+                    let cold = cold.ok_or_else(|| invalid("invalid lost entries"))?;
+                    log.install_shard(name, Shard::idle(lsn, cold, PackedMeta::NONE));
                 } else {
                     log.install_tombstone(name, head, lsn);
                 }
             }
-            END if entries.is_empty() => return Ok((log, Lsn::new(read_number(input)?))),
+            END if entries.is_empty() && lost.is_none() => return Ok((log, Lsn::new(read_number(input)?))),
             tag => return Err(invalid(format_args!("unexpected tag {tag}"))),
         }
     }

@@ -7,7 +7,8 @@
 //! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
 //!   replaces it with a [`Tombstone`].
 //! - From log format 3 on, each new entry keeps the LSN and time of its record, and each shard its latest [`Removal`].
-//! - A log with a [`ColdStore`] can evict a shard's oldest entries. Heads and bounds are always in memory (H1).
+//! - A log with a [`ColdStore`] can evict a shard's oldest entries, and from log format 4 on its head too. The shard is
+//!   then *idle* (H11). Names and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
 //! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a [`View`].
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
@@ -28,6 +29,7 @@ mod removal;
 mod receipts;
 mod map;
 mod names;
+mod packed;
 mod memory;
 mod watch;
 mod prefix_watch;
@@ -44,8 +46,8 @@ pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;
 pub use cold::Cold;
 pub use format::LogFormat;
-pub use log::{Applied, Census, Pin, RecordApplier, ShardLog, Snapshot};
-pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory};
+pub use log::{Applied, Census, HeadCensus, Pin, RecordApplier, ShardLog, Snapshot};
+pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory, tombstone_memory};
 pub use names::Tombstone;
 pub use prefix_watch::PrefixWatch;
 pub use query::{Query, Scope};

@@ -1,6 +1,7 @@
 mod busy;
 mod commit;
 mod evict;
+mod idle;
 mod pin;
 mod prefetch;
 mod record;
@@ -19,16 +20,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
 use crate::map::{Map, hash_of};
-use crate::memory::{entries_memory, metas_memory, shard_memory, tombstone_memory};
+use crate::memory::{entries_memory, metas_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
+use crate::packed::Packed;
 use crate::prefix_watch::PrefixWatch;
 use crate::receipts::Receipts;
 use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
+use crate::step::{Step, StepKind};
 use crate::store::ColdStore;
 use crate::watch::{Watch, Watches};
 use busy::Busy;
 pub use evict::Census;
 use evict::Evicted;
+pub use idle::HeadCensus;
 pub use pin::Pin;
 use pin::Pins;
 pub use record::RecordApplier;
@@ -46,10 +50,10 @@ const FREED_HERE: usize = 50_000;
 /// All shards at one position of the log.
 ///
 /// - One thread applies changes in log order, while any number of threads read.
-/// - Under its lock, `names` holds exactly the names of the shards in `maps`, and the tombstones.
-/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `evicted`.
-/// - `shard_count`, `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change
-///   in progress.
+/// - Under its lock, `names` holds exactly the names of the shards in `maps`. The idle shards and the tombstones are
+///   in `packed`.
+/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `packed` or `evicted`.
+/// - `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
 /// hot shard must not starve the applying thread. The locks of `dashmap` do not, and creating a shard must
@@ -57,6 +61,11 @@ const FREED_HERE: usize = 50_000;
 pub struct ShardLog {
     maps: Box<[CachePadded<RwLock<Map>>]>,
     pub(crate) names: RwLock<Names>,
+    pub(crate) packed: RwLock<Packed>,
+    /// Changes under the lock of the shard's map, so a reader of an idle shard never finds 0.
+    idle_count: AtomicU64,
+    /// Rises with each head that returns to memory, and thus orders reads while nothing is written.
+    restored_at: CachePadded<AtomicU64>,
     /// The LSN of the newest change. Every change holds this lock, so a [`Snapshot`] excludes them all.
     changed: CachePadded<RwLock<Lsn>>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
@@ -107,6 +116,9 @@ impl ShardLog {
             changed: CachePadded::default(),
             maps: (0..maps).map(|_| CachePadded::default()).collect(),
             names: RwLock::default(),
+            packed: RwLock::default(),
+            idle_count: AtomicU64::new(0),
+            restored_at: CachePadded::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
             has_commits: AtomicBool::new(false),
@@ -175,22 +187,26 @@ impl ShardLog {
         if self.has_reached(name.as_str(), lsn) {
             return false;
         }
-        self.count_shard(&shard);
-        let hash = hash_of(name.as_str());
+        self.count_shard(&name, &shard);
+        let (hash, is_idle) = (hash_of(name.as_str()), shard.is_idle());
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
         // Dropped at the end, without the locks.
         let mut replaced = None;
-        self.remove_tombstone(&name, &mut names);
+        self.remove_tombstone(&name, hash, &mut map);
+        self.unpack(&name, hash, &mut map, &mut names);
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),
         }
+        if is_idle {
+            self.pack_if_idle(&name, hash, &mut map, &mut names);
+        }
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change, names));
-        if let Some(replaced) = &mut replaced {
-            self.uncount_shard(replaced);
+        if let Some(replaced) = &replaced {
+            self.uncount_shard(&name, replaced);
         }
         if watched {
             self.watches.wake(&name);
@@ -219,14 +235,28 @@ impl ShardLog {
     }
 
     /// The entry with the largest seqno and the shard's bounds at the same instant, or none if it was never written.
+    ///
+    /// For an [idle](Shard::is_idle) shard, it reads a file, and panics if that fails. Nodes use a
+    /// [`HeadQuery`](crate::query::HeadQuery) instead.
     pub fn head(&self, shard: &str) -> Option<(Entry, Bounds)> {
-        self.read(shard, |shard| (shard.head_entry(), shard.bounds()))
+        self.visit_head(shard, |bounds, data| (Entry { seqno: bounds.head, data: data.clone() }, bounds))
     }
 
-    /// Like [`ShardLog::visit`], for the head's data.
+    /// Like [`ShardLog::head`], without sharing the data. `read` runs as for [`ShardLog::visit`].
     #[inline]
     pub fn visit_head<R>(&self, shard: &str, read: impl FnOnce(Bounds, &Bytes) -> R) -> Option<R> {
-        self.read(shard, |shard| read(shard.bounds(), shard.head_data()))
+        let hash = hash_of(shard);
+        loop {
+            let map = self.readable_map(hash);
+            if let Some(shard) = map.get(hash, shard) {
+                return Some(read(shard.bounds(), shard.head_data()));
+            }
+            let idle = self.idle_shard(shard)?;
+            drop(map);
+            if let Some(data) = self.load_head(shard, idle.head(), idle.meta(idle.head()).lsn()) {
+                return Some(read(idle.bounds(), &data));
+            }
+        }
     }
 
     /// Up to `limit` entries from `from`, ascending, with at most `bytes_max` bytes of data. The first entry
@@ -237,23 +267,28 @@ impl ShardLog {
 
     /// Up to `limit` sorted names that start with `prefix` and follow `after`, and whether there are more.
     pub fn shards(&self, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<ShardName>, bool) {
-        self.names.read().page(prefix, after, limit, false)
+        self.names.read().page(&self.packed.read(), prefix, after, limit, false)
     }
 
     /// Like [`ShardLog::shards`], including the names of deleted shards.
     pub fn names(&self, prefix: &str, after: Option<&str>, limit: u32) -> (Vec<ShardName>, bool) {
-        self.names.read().page(prefix, after, limit, true)
+        self.names.read().page(&self.packed.read(), prefix, after, limit, true)
     }
 
     /// The last name in sort order, of a shard or a tombstone.
     pub fn last_name(&self) -> Option<ShardName> {
-        let names = self.names.read();
-        names.live.last().max(names.deleted.keys().next_back()).cloned()
+        self.names.read().last(&self.packed.read(), true)
     }
 
     /// The tombstone of a deleted shard. All other reads of one shard treat that as never written.
     pub fn tombstone(&self, shard: &str) -> Option<Tombstone> {
-        self.names.read().deleted.get(shard).copied()
+        // W9: this waits for a commit in progress.
+        let _names = self.names.read();
+        self.packed_tombstone(shard)
+    }
+
+    fn packed_tombstone(&self, shard: &str) -> Option<Tombstone> {
+        Some(self.packed.read().deleted.get(shard)?.0)
     }
 
     /// The LSN of the last creation or deletion of a shard. Every listing so far reflects no later one.
@@ -268,7 +303,7 @@ impl ShardLog {
 
     /// The number of shards, without tombstones.
     pub fn len(&self) -> usize {
-        self.names.read().live.len()
+        self.names.read().active.len() + self.idle_shards() as usize
     }
 
     /// Like [`ShardLog::len`], but it takes no lock, and may include a part of a commit.
@@ -278,7 +313,8 @@ impl ShardLog {
 
     /// The number of tombstones.
     pub fn tombstones(&self) -> usize {
-        self.names.read().deleted.len()
+        let _names = self.names.read();
+        self.packed.read().deleted.len()
     }
 
     /// Whether there are no shards.
@@ -348,10 +384,10 @@ impl ShardLog {
             map.iter().fold(0u64, |sum, (name, shard)| sum.wrapping_add(shard.digest(name.as_str())))
         };
         let shards = self.maps.iter().map(|map| digest_of(map)).fold(0, u64::wrapping_add);
-        let names = self.names.read();
-        let tombstones = names.deleted.iter();
-        tombstones
-            .map(|(name, end)| xxh3_64_with_seed(name.as_str().as_bytes(), end.head.get()))
+        let deleted = &self.packed.read().deleted;
+        deleted
+            .names(std::ops::Bound::Unbounded)
+            .filter_map(|name| Some(xxh3_64_with_seed(name.as_bytes(), deleted.get(name)?.0.head.get())))
             .fold(shards, u64::wrapping_add)
     }
 
@@ -387,7 +423,7 @@ impl ShardLog {
             watched
         } else {
             drop((map, change));
-            self.create(&name, Shard::new(seqno, data, lsn, meta, Lsn::ZERO), hash)?
+            self.activate(&name, seqno, data, lsn, meta, hash)?
         };
         if watched {
             self.watches.wake(&name);
@@ -395,20 +431,21 @@ impl ShardLog {
         Ok(Applied { removed: 0 })
     }
 
-    /// Adds a shard that was never written, and says whether any is watched.
+    /// Appends to a shard that was new or idle a moment ago, and says whether any is watched.
     #[inline(never)]
-    fn create(&self, name: &ShardName, shard: Shard, hash: u64) -> Result<bool, Violation> {
-        let Bounds { head: seqno, lsn, .. } = shard.bounds();
-        let mut names = self.names.write();
-        if let Some(&Tombstone { head, .. }) = names.deleted.get(name) {
-            return Err(Violation::NotNext { shard: name.clone(), seqno, head });
-        }
-        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
-        self.count(shard.size());
-        if shard.meta(seqno).is_none() {
-            self.pins.save(name, 1, || (None, None));
-        }
-        self.insert(name, shard, hash, &mut map, &mut names);
+    fn activate(
+        &self,
+        name: &ShardName,
+        seqno: Seqno,
+        data: Bytes,
+        lsn: Lsn,
+        meta: PackedMeta,
+        hash: u64,
+    ) -> Result<bool, Violation> {
+        let (mut names, mut change, mut map) =
+            (self.names.write(), self.begin_change(), self.map(hash).write());
+        let step = Step::adding(StepKind::Append, name.clone(), seqno, data);
+        self.apply_step((step, meta), lsn, 1, hash, &mut map, &mut names)?;
         change.applied(lsn);
         Ok(self.watches.note(name))
     }
@@ -417,15 +454,15 @@ impl ShardLog {
     fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
         map.insert(hash, name.clone(), shard);
-        self.names_memory.fetch_add(shard_memory(name), Ordering::Relaxed);
-        names.live.insert(name.clone());
-        self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);
+        names.active.insert(name.clone());
+        self.shard_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn remove_tombstone(&self, name: &ShardName, names: &mut Names) {
-        if let Some(tombstone) = names.deleted.remove(name) {
-            self.names_memory
-                .fetch_sub(tombstone_memory(name, tombstone, self.features()), Ordering::Relaxed);
+    /// O3: its removal stays, for the shard that takes the name.
+    fn remove_tombstone(&self, name: &ShardName, hash: u64, map: &mut Map) {
+        if let Some((_, removal)) = self.packed.write().deleted.remove(name.as_str()) {
+            self.names_memory.fetch_sub(tombstone_memory(name), Ordering::Relaxed);
+            removal.into_iter().for_each(|removal| map.set_removal(hash, name, removal));
         }
     }
 
@@ -438,18 +475,18 @@ impl ShardLog {
     ) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
-        let Some(shard) = map.get_mut(hash, name.as_str()) else {
-            return Err(Violation::NeverWritten { shard: name });
+        let result = self.change_in(&mut map, hash, &name, |shard| {
+            self.pins.save(&name, 1, || (Some(shard), None));
+            let removal = removals::plan(shard, cut.get(), false, meta);
+            let removed = self.cut(shard, cut, lsn);
+            let removal = removal.filter(|_| removed.is_ok());
+            (removed, removal)
+        });
+        let (removed, count) = match result {
+            Some(Ok(removed)) => removed,
+            Some(Err(head)) => return Err(Violation::PastHead { shard: name, cut, head }),
+            None => return Err(Violation::NeverWritten { shard: name }),
         };
-        self.pins.save(&name, 1, || (Some(shard), None));
-        let removal = removals::plan(shard, cut.get(), false, meta);
-        let (removed, count) = match self.cut(shard, cut, lsn) {
-            Ok(removed) => removed,
-            Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
-        };
-        if let Some(removal) = removal {
-            map.set_removal(hash, &name, removal);
-        }
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));
@@ -483,7 +520,19 @@ impl ShardLog {
     /// Like [`ShardLog::visit`], with the whole shard.
     pub fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name);
-        self.readable_map(hash).get(hash, name).map(read)
+        self.read_in(&self.readable_map(hash), hash, name, read)
+    }
+
+    #[inline(always)]
+    fn read_in<R>(&self, map: &Map, hash: u64, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
+        let idle;
+        Some(read(match map.get(hash, name) {
+            Some(shard) => shard,
+            None => {
+                idle = self.idle_shard(name)?;
+                &idle
+            }
+        }))
     }
 
     #[inline(always)]

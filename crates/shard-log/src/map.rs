@@ -15,7 +15,7 @@ pub(crate) struct Map {
     shards: Vec<(ShardName, Shard)>,
     places: HashTable<u32>,
     fenced: Box<[u64]>,
-    /// Apart from the shards, because a removal outlasts its shard, and no hot read needs it.
+    /// Apart from the shards, because few have one, and no hot read needs it.
     removals: HashTable<Box<(ShardName, Removal)>>,
 }
 
@@ -67,8 +67,8 @@ impl Map {
             let was_last = |place: &u32| *place as usize == shards.len();
             *places.find_mut(hash_of(moved.as_str()), was_last).expect("every shard has an index") = place;
         }
-        if shards.len() * 4 < shards.capacity() {
-            shards.shrink_to(shards.len() * 2);
+        if shards.len() * 5 < shards.capacity() * 2 {
+            shards.shrink_to(shards.len() / 2 * 3);
             places.shrink_to(shards.capacity(), |place| hash_of(shards[*place as usize].0.as_str()));
         }
         Some(shard)
@@ -78,20 +78,25 @@ impl Map {
         self.removals.find(hash, |slot| slot.0.as_str() == name).map(|slot| slot.1)
     }
 
+    pub(crate) fn take_removal(&mut self, hash: u64, name: &str) -> Option<Removal> {
+        let (slot, _) = self.removals.find_entry(hash, |slot| slot.0.as_str() == name).ok()?.remove();
+        if self.removals.len() * 4 < self.removals.capacity() {
+            self.removals.shrink_to(self.removals.len() * 2, |slot| hash_of(slot.0.as_str()));
+        }
+        Some(slot.1)
+    }
+
     /// Stores a removal unless that is outdated.
     #[inline]
     pub(crate) fn set_removal(&mut self, hash: u64, name: &ShardName, removal: Removal) {
         let Some(slot) = self.removals.find_mut(hash, |slot| slot.0 == *name) else {
-            // The name's allocation is shared with the shard, or with the tombstone.
+            // The name's allocation is shared with the shard.
             let name = self.place(hash, name.as_str()).map_or(name, |place| &self.shards[place].0).clone();
             self.removals.insert_unique(hash, Box::new((name, removal)), |slot| hash_of(slot.0.as_str()));
             return;
         };
         if removal.supersedes(&slot.1) {
             slot.1 = removal;
-            if removal.is_delete {
-                slot.0 = name.clone();
-            }
         }
     }
 

@@ -4,8 +4,6 @@
 
 use headwater_protocol::ShardName;
 
-use crate::{LogFormat, Tombstone};
-
 /// A slot in a queue that has just grown (48), the allocation's header and padding (32), and the reference count
 /// that the first read allocates (32).
 const ENTRY_BYTES: u64 = 112;
@@ -13,14 +11,15 @@ const ENTRY_BYTES: u64 = 112;
 const META_BYTES: u64 = 24;
 /// A slot in a map that has just grown, the name's index entry and allocation, and the queues' header, less the
 /// slots that the head does not use.
-const SHARD_BYTES: u64 = 320;
-/// An index entry, and the name's allocation.
-const TOMBSTONE_BYTES: u64 = 112;
-/// A tombstone's removal, and its slot in a table that has just grown.
 ///
-/// A truncate must never raise the usage, so a live shard's removal counts as part of it. That is the one exception to
-/// the upper bounds: it fits only because a shard's slots and allocations are rarely all at their worst.
-const DELETION_BYTES: u64 = 104;
+/// A truncate must never raise the usage, so a shard's removal counts as part of it. That is an exception to the upper
+/// bounds: it fits only because a shard's slots and allocations are rarely all at their worst.
+const SHARD_BYTES: u64 = 320;
+/// A row of a packed table with a removal, and its share of a block. Deleting a shard never raises the usage.
+const TOMBSTONE_BYTES: u64 = 80;
+/// The same for an idle shard, and each of its marks. Most take far less. A long, truncated one can take a little more.
+const IDLE_BYTES: u64 = 80;
+const IDLE_MARK_BYTES: u64 = 6;
 
 /// The memory of `entries` entries with `data_bytes` of data in total.
 #[inline]
@@ -46,9 +45,14 @@ pub const fn shards_memory(shards: u64, name_bytes: u64) -> u64 {
     shards.saturating_mul(SHARD_BYTES).saturating_add(name_bytes)
 }
 
-pub(crate) fn tombstone_memory(name: &ShardName, tombstone: Tombstone, format: LogFormat) -> u64 {
-    let has_removal = format.meta_since.is_some_and(|since| since < tombstone.lsn);
-    TOMBSTONE_BYTES + name.as_str().len() as u64 + if has_removal { DELETION_BYTES } else { 0 }
+/// The memory of an idle shard without its name.
+pub(crate) const fn idle_memory(marks: u64) -> u64 {
+    IDLE_BYTES + marks * IDLE_MARK_BYTES
+}
+
+/// The memory of a tombstone.
+pub fn tombstone_memory(name: &ShardName) -> u64 {
+    TOMBSTONE_BYTES + name.as_str().len() as u64
 }
 
 #[cfg(test)]
@@ -62,7 +66,7 @@ mod tests {
     use crate::{ShardLog, Step, StepKind};
 
     #[test]
-    fn only_a_deletion_is_charged_for_its_removal() {
+    fn a_removal_adds_nothing_to_the_usage() {
         let (log, name, seqno) =
             (ShardLog::new(), ShardName::new("name").unwrap(), |n| Seqno::new(n).unwrap());
         let adding = |kind, n| Step::adding(kind, name.clone(), seqno(n), Bytes::new());
@@ -73,7 +77,7 @@ mod tests {
         log.record(Lsn::ZERO, None).start_meta();
         for (lsn, (steps, expected)) in (1..).zip([
             (replace(StepKind::Append, 0), one_entry),
-            (vec![removing(StepKind::Delete, 1)], TOMBSTONE_BYTES + 4 + DELETION_BYTES),
+            (vec![removing(StepKind::Delete, 1)], TOMBSTONE_BYTES + 4),
             (replace(StepKind::Recreate, 2), one_entry),
         ]) {
             log.record(Lsn::new(lsn), Some(0)).commit(steps).unwrap();

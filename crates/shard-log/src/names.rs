@@ -1,9 +1,11 @@
-//! The sorted index of shard names, and the tombstones of deleted shards.
+//! The sorted index of shard names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use headwater_protocol::{Lsn, Seqno, ShardName};
+
+use crate::packed::Packed;
 
 /// What remains of a deleted shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,17 +17,18 @@ pub struct Tombstone {
     pub lsn: Lsn,
 }
 
-/// Invariant: a name that was ever written is in exactly one of the two collections.
+/// Invariant: a name that was ever written is in exactly one of `active` and the two [`Packed`] tables.
 #[derive(Default)]
 pub(crate) struct Names {
-    pub(crate) live: BTreeSet<ShardName>,
-    pub(crate) deleted: BTreeMap<ShardName, Tombstone>,
+    /// The shards whose heads are in memory.
+    pub(crate) active: BTreeSet<ShardName>,
 }
 
 impl Names {
     /// Up to `limit` sorted names that start with `prefix` and follow `after`, and whether there are more.
     pub(crate) fn page(
         &self,
+        packed: &Packed,
         prefix: &str,
         after: Option<&str>,
         limit: u32,
@@ -35,15 +38,26 @@ impl Names {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let range = (first, Bound::Unbounded);
-        let mut live = self.live.range::<str, _>(range).peekable();
-        let deleted = with_deleted.then(|| self.deleted.range::<str, _>(range).map(|(name, _)| name));
-        let mut deleted = deleted.into_iter().flatten().peekable();
-        let merged = std::iter::from_fn(|| {
-            deleted.next_if(|name| live.peek().is_none_or(|next| name < next)).or_else(|| live.next())
-        });
+        let deleted = with_deleted.then(|| packed.deleted.names(first)).into_iter().flatten();
+        let packed = merge(packed.idle.names(first), deleted).map(name_of);
+        let merged = merge(self.active.range::<str, _>((first, Bound::Unbounded)).cloned(), packed);
         let mut matching = merged.take_while(|name| name.as_str().starts_with(prefix));
-        let page = matching.by_ref().take(limit as usize).cloned().collect();
+        let page = matching.by_ref().take(limit as usize).collect();
         (page, matching.next().is_some())
     }
+
+    /// The last name in sort order.
+    pub(crate) fn last(&self, packed: &Packed, with_deleted: bool) -> Option<ShardName> {
+        let packed = packed.idle.last_name().max(packed.deleted.last_name().filter(|_| with_deleted));
+        self.active.last().cloned().max(packed.map(name_of))
+    }
+}
+
+fn name_of(packed: &str) -> ShardName {
+    ShardName::new(packed).expect("only valid names are packed")
+}
+
+fn merge<T: Ord>(a: impl Iterator<Item = T>, b: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    let (mut a, mut b) = (a.peekable(), b.peekable());
+    std::iter::from_fn(move || b.next_if(|item| a.peek().is_none_or(|next| item < next)).or_else(|| a.next()))
 }

@@ -10,7 +10,7 @@ use headwater_protocol::{Lsn, Seqno, Served, ShardName};
 use crate::{Bounds, ShardLog};
 pub use entries::{HeadQuery, PlannedScan, RangeQuery};
 pub use range::{Progress, Range, Scanned, Start};
-pub use shards::{HeadsQuery, ListQuery, NamesQuery, page};
+pub use shards::{HeadsQuery, ListQuery, NamesQuery, check_heads_bytes, page};
 
 /// The part of the state on which a read's result depends.
 #[derive(Clone, Copy, Debug)]

@@ -32,7 +32,8 @@ impl Removal {
     /// The change at `meta`, which is about to remove the entries of `shard` up to `last`, at most its head.
     #[inline]
     pub(crate) fn of(shard: &Shard, last: Seqno, is_delete: bool, meta: EntryMeta) -> Removal {
-        let resident = shard.meta(last.max(shard.first_resident()));
+        let first_known = shard.first_with_meta();
+        let resident = shard.meta(last.max(first_known));
         let exact = Removal {
             meta: meta.into(),
             is_delete,
@@ -41,7 +42,7 @@ impl Removal {
             is_exact: true,
             lsn_min: Lsn::ZERO,
         };
-        if last >= shard.first_resident() {
+        if last >= first_known {
             return exact;
         }
         // During replay, the entry can also be missing from a checkpoint.
@@ -58,6 +59,11 @@ impl Removal {
     #[inline]
     pub(crate) fn supersedes(&self, other: &Removal) -> bool {
         (self.last, self.is_exact) > (other.last, other.is_exact)
+    }
+
+    /// The one of the two that a shard keeps.
+    pub(crate) fn latest(new: Option<Removal>, old: Option<Removal>) -> Option<Removal> {
+        new.filter(|new| old.is_none_or(|old| new.supersedes(&old))).or(old)
     }
 
     /// Whether its bounds alone prove that its last entry was still to come.
@@ -85,6 +91,11 @@ impl Removal {
 
     /// `None` unless the bytes are a valid removal.
     pub fn from_bytes(bytes: &[u8]) -> Option<Removal> {
+        Removal::decode(bytes)
+            .filter(|it| !it.meta.is_none() && (it.lsn_min..=it.meta.lsn()).contains(&it.entry.lsn()))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Removal> {
         let (metas, words) = bytes.split_at_checked(2 * PackedMeta::BYTES)?;
         let ((&[meta, entry], []), (&[last, lsn_min, flags], [])) = (metas.as_chunks(), words.as_chunks())
         else {
@@ -93,8 +104,7 @@ impl Removal {
         let [last, lsn_min, flags] = [last, lsn_min, flags].map(u64::from_le_bytes);
         let (meta, entry) = (PackedMeta::from_bytes(meta)?, PackedMeta::from_bytes(entry)?);
         let (last, lsn_min) = (Seqno::new(last).ok()?, Lsn::new(lsn_min));
-        let is_valid = flags <= 3 && !meta.is_none() && (lsn_min..=meta.lsn()).contains(&entry.lsn());
-        is_valid.then_some(Removal {
+        (flags <= 3).then_some(Removal {
             meta,
             is_delete: flags & 1 > 0,
             last,

@@ -93,7 +93,7 @@ impl Plan {
             let (lo, head, first) =
                 (shard.bounds().lo.get(), shard.head().get(), shard.first_resident().get());
             let end = match (shard.evictable(limits.settled), shard.cold()) {
-                (0, Some(cold)) => cold.end_at(limits.settled),
+                (0, Some(cold)) => cold.end_at(limits.settled).min(head),
                 (settled, _) => first + settled as u64,
             };
             let mut plan = Plan {

@@ -1,10 +1,12 @@
 mod evict;
+mod idle;
 mod older;
 
 use std::collections::{VecDeque, vec_deque};
 use std::iter::Chain;
 use std::mem::replace;
 use std::option;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use headwater_protocol::text::Name;
@@ -107,6 +109,7 @@ impl Size {
 /// One shard that was written.
 ///
 /// - Its seqnos are the interval `[lo, head]`: those of `cold`, then of `older`, then of `newest`.
+///   In an [idle](Shard::is_idle) shard, `cold` has them all, and only `newest_meta` remains of the head.
 /// - `head` is at most [`Seqno::MAX`].
 /// - `lo`, `head` and `horizon` never fall.
 /// - Every change after `horizon` appended an entry with metadata. The shard's LSN and its states since then
@@ -121,13 +124,23 @@ pub struct Shard {
     newest_meta: PackedMeta,
     older: Older,
     cold: Option<Box<Cold>>,
+    /// About the log's position at the last read by a client, or [`idle::IDLE`].
+    read_at: AtomicU64,
 }
 
 impl Shard {
     /// A shard whose first write is at `seqno`. `deleted` is the LSN of the tombstone that it replaces, or 0.
     pub(crate) fn new(seqno: Seqno, data: Bytes, lsn: Lsn, meta: PackedMeta, deleted: Lsn) -> Shard {
         let horizon = if meta.is_none() { lsn } else { deleted };
-        Shard { head: seqno, horizon, newest: data, newest_meta: meta, older: Older::default(), cold: None }
+        Shard {
+            head: seqno,
+            horizon,
+            newest: data,
+            newest_meta: meta,
+            older: Older::default(),
+            cold: None,
+            read_at: 0.into(),
+        }
     }
 
     /// A shard as of its change at `lsn`, with `entries` from `lo` on. `metas` belongs to the last of them.
@@ -143,10 +156,10 @@ impl Shard {
             older.len() + 1
         );
         let head = valid(lo.get() + older.len() as u64);
-        Shard { head, horizon: lsn, newest, newest_meta, older, cold: None }
+        Shard { head, horizon: lsn, newest, newest_meta, older, cold: None, read_at: 0.into() }
     }
 
-    /// Adds the entry at `seqno` and returns its size. The error is the head.
+    /// Adds the entry at `seqno` and returns its size. The error is the head. The shard must not be idle.
     #[inline(always)]
     pub(crate) fn append(
         &mut self,
@@ -197,7 +210,7 @@ impl Shard {
             return None;
         }
         let later = self.older.count_after(lsn) + usize::from(self.newest_meta.lsn() > lsn);
-        Some(match self.older.len().checked_sub(later).map(|index| self.seqno(index)) {
+        Some(match self.len().checked_sub(later + 1).map(|index| self.seqno(index)) {
             Some(head) => {
                 Earlier::Live(Bounds { lo: self.lo(), head, lsn: self.horizon.max(self.meta(head).lsn()) })
             }
@@ -217,10 +230,10 @@ impl Shard {
         self.horizon
     }
 
-    /// The metadata of the entry `seqno`, which must be resident.
+    /// The metadata of the entry `seqno`, which must be resident or the head.
     #[inline]
     pub fn meta(&self, seqno: Seqno) -> PackedMeta {
-        debug_assert!((self.first_resident()..=self.head).contains(&seqno));
+        debug_assert!((self.first_with_meta()..=self.head).contains(&seqno));
         let index = self.index(seqno);
         if index < self.older.len() { self.older.meta(index) } else { self.newest_meta }
     }
@@ -256,21 +269,27 @@ impl Shard {
         self.head
     }
 
-    /// The head's data.
-    pub fn head_data(&self) -> &Bytes {
-        &self.newest
+    /// The head's data, unless the shard is idle.
+    #[inline]
+    pub fn resident_head(&self) -> Option<&Bytes> {
+        (!self.is_idle()).then_some(&self.newest)
     }
 
-    /// The entry with the largest seqno.
+    /// The head's data. Panics if the shard is [idle](Shard::is_idle).
+    pub fn head_data(&self) -> &Bytes {
+        self.resident_head().expect("the shard is not idle")
+    }
+
+    /// The entry with the largest seqno. Panics if the shard is [idle](Shard::is_idle).
     #[inline]
     pub fn head_entry(&self) -> Entry {
-        Entry { seqno: self.head, data: self.newest.clone() }
+        Entry { seqno: self.head, data: self.head_data().clone() }
     }
 
     /// The data of the resident entries from `from` on.
     pub fn entries_from(&self, from: Seqno) -> Entries<'_> {
         let first = self.index(from);
-        let newest = (first <= self.older.len()).then_some(&self.newest);
+        let newest = (first < self.len()).then_some(&self.newest);
         self.older.from(first).chain(newest)
     }
 
@@ -279,7 +298,7 @@ impl Shard {
         Size {
             entries: self.len() as u64,
             data_bytes: self.older.bytes() + self.newest.len() as u64,
-            metas: self.older.metas() as u64 + u64::from(self.has_metas()),
+            metas: self.older.metas() as u64 + u64::from(self.has_metas() && !self.is_idle()),
         }
     }
 
@@ -317,19 +336,23 @@ impl Shard {
         digest.digest()
     }
 
+    /// The number of resident entries.
+    #[inline]
     fn len(&self) -> usize {
-        self.older.len() + 1
+        self.older.len() + usize::from(!self.is_idle())
     }
 
     #[inline]
     fn lo(&self) -> Seqno {
-        valid(self.cold().map_or_else(|| self.first(), |cold| cold.seqnos().start))
+        valid(
+            self.cold().map_or_else(|| self.head.get() - self.older.len() as u64, |cold| cold.seqnos().start),
+        )
     }
 
     /// The seqno of the first resident entry.
     #[inline]
     fn first(&self) -> u64 {
-        self.head.get() - self.older.len() as u64
+        self.head.get() + 1 - self.len() as u64
     }
 
     /// The seqno of the entry with `i` resident ones before it.

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_protocol::{Entry, Lsn, PackedMeta, ShardName};
+use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName};
 use tokio::sync::oneshot;
 
 use crate::feed::Window;
@@ -47,6 +47,13 @@ impl LargeEntry {
 }
 
 impl ColdRead {
+    /// Reads one evicted entry, whose LSN is known.
+    pub fn of_entry(shard: &ShardName, seqno: Seqno, lsn: Lsn) -> ColdRead {
+        let mut cold = Cold::starting_at(seqno.get(), lsn);
+        cold.extend(1, 0, lsn..=lsn);
+        ColdRead::new(shard, &cold, cold.seqnos(), false, 1)
+    }
+
     /// Reads the evicted ones among `seqnos`.
     pub fn new(
         shard: &ShardName,
@@ -114,6 +121,14 @@ pub trait ColdStore: Any + Send + Sync {
 
     /// Announces a checkpoint that needs the entries up to this LSN. Those that it lacks count as lost (H7).
     fn expect_entries_to(&self, _: Lsn) {}
+
+    /// Evicts heads that it already has, if `log` is short of memory. Call it while a checkpoint is loaded or replayed.
+    fn evict_stored_heads(&self, _: &ShardLog) {}
+
+    /// Whether the memory usage may rise to this for a head that has been read.
+    fn may_restore_head(&self, _: u64) -> bool {
+        false
+    }
 
     /// The LSN after which no read waits for the archive.
     fn offloaded_end(&self) -> Lsn;

@@ -265,6 +265,10 @@ impl Rebuilder<'_> {
                 needed = needed
                     .saturating_add(checkpoint::evicted_memory(file).map_err(RebuildError::Checkpoint)?);
             }
+            // The estimate takes every shard for an active one.
+            if log.store().is_some() && !fits_beside_state(needed) {
+                needed = checkpoint::resident_memory(file).map_err(RebuildError::Checkpoint)?;
+            }
             if needed > bytes_max {
                 return Err(RebuildError::TooSmall(TooSmall));
             }

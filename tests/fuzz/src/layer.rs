@@ -77,6 +77,7 @@ pub(crate) fn run(input: &[u8]) {
         assert_eq!(name.to_string().as_bytes(), input);
     }
     evicted_range(input);
+    idle_shard(input);
 }
 
 fn stub_of(file: &[u8]) -> io::Result<Vec<u8>> {
@@ -153,4 +154,28 @@ fn evicted_range(input: &[u8]) {
         log.apply(Change::Truncate { shard: shard.clone(), cut }, Lsn::ZERO).expect("the head stays");
     }
     assert_eq!((log.entries(), log.data_bytes()), (1, 0));
+}
+
+/// An accepted shard keeps its state when it is packed, and takes truncates and an append.
+fn idle_shard(input: &[u8]) {
+    let ([head, next], lsn) =
+        ([100, 101].map(|seqno| Seqno::new(seqno).expect("it is small")), Lsn::new(1 << 40));
+    let Some(idle) = Shard::decode_idle(head, lsn, input) else {
+        return assert_ne!(input, include_bytes!("../corpus/layer/idle-shard"), "no idle shard is reached");
+    };
+    let state =
+        |shard: &Shard| (shard.cold().cloned().expect("it is idle"), shard.meta(head), shard.bounds());
+    let (log, shard) = (ShardLog::new(), headwater_protocol::ShardName::new("s").expect("it is valid"));
+    let expected = state(&idle);
+    assert_eq!(Cold::from_words(&expected.0.to_words(), next).as_ref(), Some(&expected.0));
+    log.install_shard(shard.clone(), idle);
+    assert_eq!(log.read("s", state), Some(expected));
+    for cut in (0..=101).flat_map(Seqno::new) {
+        if cut == next {
+            log.apply(Change::Append { shard: shard.clone(), seqno: next, data: Bytes::new() }, lsn)
+                .expect("it is next");
+        }
+        log.apply(Change::Truncate { shard: shard.clone(), cut }, lsn).expect("the head stays");
+    }
+    assert_eq!((log.entries(), log.data_bytes(), log.idle_shards()), (1, 0, 0));
 }

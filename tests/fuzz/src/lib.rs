@@ -14,7 +14,7 @@
 //! | `recovery` | segment files |
 //! | `checkpoint` | checkpoint files |
 //! | `tombstones` | checkpoints' runs and removals, in each format |
-//! | `layer` | history files, their names, indexes and stubs, and checkpoints' ranges of evicted entries |
+//! | `layer` | history files, their names, indexes and stubs, and checkpoints' evicted ranges and idle shards |
 //! | `feed` | feed positions and removals, and the feeds that read them |
 //! | `policies` | stored retention policies, and the choice of a shard's policy |
 //! | `config` | a configuration file and flags |

@@ -123,6 +123,14 @@ fn non_voters_and_mode_changes_cost_no_write() {
     }
 }
 
+#[test]
+fn idle_shards_keep_their_heads_through_faults() {
+    let (is_right, said) = simulate(&["--seed", "7004", "--turns", "3", "--accidents", "0"]);
+    assert!(is_right, "{said}");
+    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
+    assert!(outcome["idle_shards"].as_u64() > Some(100), "{said}");
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {

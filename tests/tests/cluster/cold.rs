@@ -1,9 +1,10 @@
-//! History beyond memory, rules H1 to H8 of `docs/history.md`. This file has the shared helpers.
+//! History beyond memory, rules H1 to H11 of `docs/history.md`. This file has the shared helpers.
 
 mod limits;
 mod archive;
 mod deferred;
 mod export;
+mod idle;
 mod monitoring;
 mod quarantine;
 mod reads;

@@ -7,7 +7,10 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName, formats};
-use headwater_shard_log::{Cold, ColdRead, ColdStore, Removal, ShardLog, entries_memory, metas_memory};
+use headwater_shard_log::{
+    Cold, ColdRead, ColdStore, Removal, ShardLog, entries_memory, metas_memory, shard_memory,
+    tombstone_memory,
+};
 
 use super::blocks::Blocks;
 use super::layout::{Opened, REMOVAL_HEADER, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, corrupt, word};
@@ -95,7 +98,7 @@ fn install_all(
             }
         };
         previous = Some(shard.name.clone());
-        if shard.entries.is_empty() {
+        if shard.is_tombstone() {
             log.install_tombstone(shard.name, shard.lo, shard.lsn);
             continue;
         }
@@ -109,8 +112,11 @@ fn install_all(
                 loaded => loaded?,
             }
         }
-        let Shard { name, lo, lsn, entries, metas, cold, .. } = shard;
-        log.install_shard(name, headwater_shard_log::Shard::of(lo, lsn, entries, metas).with_cold(cold));
+        let (name, shard) = shard.into_state();
+        log.install_shard(name, shard);
+        if let Some(store) = log.store() {
+            store.evict_stored_heads(log);
+        }
     }
     let (info, path) = (&opened.info, &opened.info.path);
     if blocks.chain() != opened.chain {
@@ -148,7 +154,7 @@ pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
     let (mut blocks, mut memory) = (Blocks::new(&opened), 0u64);
     while opened.layers_end.is_some() && !blocks.at_end() {
         if let Item::Shard(Shard { cold: Some(cold), .. }) =
-            Item::read(&mut blocks, &opened, &Budget::unlimited(), 0)?
+            Item::read(&mut blocks, &opened, &Budget::counting(), 0)?
         {
             // The sizes come from the file. Cap them, far above any real memory size, to prevent an overflow.
             let entries = (cold.seqnos().end - cold.seqnos().start).min(1 << 48);
@@ -160,6 +166,26 @@ pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
     Ok(memory)
 }
 
+/// The memory that a checkpoint's shards take in a state with a store. It reads the whole file, but keeps no entry.
+pub fn resident_memory(path: &Path) -> Result<u64, OpenError> {
+    let opened = Opened::open(path)?;
+    let (mut blocks, Info { entries, data_bytes, .. }) = (Blocks::new(&opened), &opened.info);
+    let metas = opened.format.meta_since.map_or(0, |_| metas_memory(*entries));
+    let mut memory = entries_memory(*entries, *data_bytes).saturating_add(metas);
+    while !blocks.at_end() {
+        memory = memory.saturating_add(match Item::read(&mut blocks, &opened, &Budget::counting(), 0)? {
+            Item::Shard(shard) if shard.is_tombstone() => tombstone_memory(&shard.name),
+            Item::Shard(Shard { name, idle: Some(idle), .. }) => name.as_str().len() as u64 + idle.overhead(),
+            Item::Shard(Shard { name, cold, .. }) => {
+                shard_memory(&name) + cold.as_ref().map_or(0, Cold::memory)
+            }
+            Item::Removal(_) | Item::Receipts(_) => 0,
+        });
+    }
+    Ok(memory)
+}
+
+#[allow(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Item {
     Shard(Shard),
     /// The latest removal from the previous shard.
@@ -188,7 +214,7 @@ impl Item {
     }
 }
 
-/// A shard as it is in the file. Without entries it is a tombstone, and `lo` is its head.
+/// A shard as it is in the file. Without any entries it is a tombstone, and `lo` is its head.
 struct Shard {
     name: ShardName,
     lo: Seqno,
@@ -199,9 +225,25 @@ struct Shard {
     data_bytes: u64,
     /// Describes the evicted entries, which precede `lo` and are stored in layers.
     cold: Option<Cold>,
+    /// Set if they include the head.
+    idle: Option<headwater_shard_log::Shard>,
 }
 
 impl Shard {
+    fn is_tombstone(&self) -> bool {
+        self.entries.is_empty() && self.idle.is_none()
+    }
+
+    /// Without a store, a shard stays idle if its head is lost, or if replay will remove that (H3).
+    fn into_state(self) -> (ShardName, headwater_shard_log::Shard) {
+        let Shard { name, lo, lsn, entries, metas, cold, idle, .. } = self;
+        let idle = idle.filter(|_| entries.is_empty());
+        (
+            name,
+            idle.unwrap_or_else(|| headwater_shard_log::Shard::of(lo, lsn, entries, metas).with_cold(cold)),
+        )
+    }
+
     fn read(
         header: RunHeader,
         blocks: &mut Blocks<'_>,
@@ -226,7 +268,23 @@ impl Shard {
             metas: VecDeque::new(),
             data_bytes: 0,
             cold: None,
+            idle: None,
         };
+        if (header.entries, header.cold_words, header.first) == (0, 0, header.head + 1)
+            && let Some(end) = opened.layers_end.filter(|_| opened.format.format_4_since.is_some())
+        {
+            let has_valid_lsn =
+                |lsn| lsn <= end && (lsn == Lsn::ZERO || Some(lsn) > opened.format.meta_since);
+            let idle = headwater_shard_log::Shard::decode_idle(head, header.lsn, &blocks.entry()?)
+                .filter(|idle| has_valid_lsn(idle.meta(head).lsn()))
+                .ok_or_else(|| blocks.malformed("invalid idle shard"))?;
+            return Ok(Shard {
+                lo: idle.first_resident(),
+                cold: idle.cold().cloned(),
+                idle: Some(idle),
+                ..shard
+            });
+        }
         if header.entries == 0
             && header.cold_words == 0
             && header.first == header.head
@@ -255,6 +313,10 @@ impl Shard {
                 return Err(blocks.malformed("invalid run header"));
             }
             for seqno in run.first..run.first + u64::from(run.entries) {
+                if budget.only_counts {
+                    shard.entries.clear();
+                    shard.metas.clear();
+                }
                 if let Some(since) = opened.format.meta_since {
                     shard.read_meta(blocks, since)?;
                 }

@@ -113,7 +113,9 @@ fn create(
     stop: &AtomicBool,
     pause: &dyn Fn(Duration),
 ) -> Result<Info, Abort> {
-    let (created, has_layers, format) = (now_ms(), log.has_evicted(), log.features());
+    // A log without a store can have had an idle shard, whose removal it has since replayed.
+    let uses_layers = || log.has_evicted() && (log.store().is_some() || log.evicted().0 > 0);
+    let (created, has_layers, format) = (now_ms(), uses_layers(), log.features());
     let (head, header_checksum) = encode_head(metadata, created, format, has_layers);
     let file = File::create(temp).map_err(FileError::of("create", temp))?;
     file.write_all_at(&head, 0).map_err(FileError::of("write", temp))?;
@@ -134,7 +136,7 @@ fn create(
     shards.write_all()?;
     // Start over if the log has begun to use a later format or eviction since the header was written, because the
     // header must declare them. Each begins only once, so there are at most four restarts.
-    if (log.features(), log.has_evicted()) != (format, has_layers) {
+    if (log.features(), uses_layers()) != (format, has_layers) {
         return create(temp, path, metadata, log, whole, stop, pause);
     }
     // Read the layers' end after copying the shards, so that it covers every entry that was found evicted (H2).
@@ -205,6 +207,10 @@ impl ShardWriter<'_> {
         let (mut cold, mut older_bytes) = (None, 0);
         let mut first_run = |shard: &Shard| {
             let bounds = shard.bounds();
+            if shard.is_idle() {
+                run.take_idle(shard);
+                return (bounds, None);
+            }
             (cold, older_bytes) = (shard.cold().cloned(), shard.bytes_below_head());
             run.take_from(shard, shard.first_resident(), bounds.head);
             let has_more = u64::from(run.entries) <= bounds.head.get() - run.first.get();
@@ -311,6 +317,14 @@ struct Run {
 }
 
 impl Run {
+    /// An idle shard is a run without entries, which starts after its head.
+    fn take_idle(&mut self, shard: &Shard) {
+        self.take(shard.first_resident(), Seqno::ZERO, std::iter::empty());
+        shard.encode_idle(&mut self.copied);
+        let length = self.copied.len() as u32;
+        self.copied.splice(..0, length.to_le_bytes());
+    }
+
     fn take_from(&mut self, shard: &Shard, first: Seqno, head: Seqno) {
         let seqnos = std::iter::successors(Some(first), |seqno| seqno.next());
         self.take(

@@ -24,7 +24,7 @@ const FILES_MAX: usize = 48;
 /// A larger block is a single large entry.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 /// H7: an older block is read again, so that the cache does not hide a lost object while a repair is still possible.
-const BLOCK_AGE_MAX: Duration = Duration::from_secs(5);
+const BLOCK_AGE_MAX: Duration = headwater_protocol::limits::CACHE_AGE_MAX;
 /// The memory of an item beside its contents.
 const ITEM_BYTES: u64 = 192;
 /// The key of a file's index. No block is empty.

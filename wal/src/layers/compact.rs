@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::{Cold, Removal, ShardLog};
+use tracing::info;
 
 use super::clustering::{self, Fragments};
 use super::maintenance::TICK;
@@ -45,6 +47,8 @@ struct Survey {
     fragments: Vec<Option<Fragments>>,
     /// Why an offloaded layer, and possibly later ones, could not be surveyed.
     skipped: Option<FileError>,
+    /// Further shards wait for the correction of their sizes.
+    has_more: bool,
 }
 
 /// Sums the sizes of a shard's evicted entries. Those below `next` are counted.
@@ -71,12 +75,15 @@ impl Worker {
     pub(super) fn run_compactions(&self) {
         let (mut surveyed, mut not_before) = (None, Instant::now());
         while self.sleep(TICK) {
+            self.store.sweep();
             let layers = self.store.layers();
             let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
             let removals = (self.log.cold_removals(), self.log.deleted(), corrupt);
-            let is_due = surveyed.is_none_or(|(seen, count)| {
-                seen != removals || layers.len() > count + policy::MERGED_MAX.min(count / 8)
-            });
+            let awaited = self.awaited_bytes.load(Relaxed);
+            let is_due = (awaited > 0 && self.can_cluster(awaited))
+                || surveyed.is_none_or(|(seen, count)| {
+                    seen != removals || layers.len() > count + policy::MERGED_MAX.min(count / 8)
+                });
             let is_consistent =
                 || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
             if !layers.is_empty() && is_due && Instant::now() >= not_before && is_consistent() {
@@ -93,7 +100,7 @@ impl Worker {
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
         self.store.fill_stubs();
         let began = Instant::now();
-        let Survey { layers, mut usages, mut fragments, skipped } = self.survey()?;
+        let Survey { layers, mut usages, mut fragments, skipped, has_more } = self.survey()?;
         let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
         for (layer, usage) in layers.iter().zip(&mut usages) {
             let is_expiring = layer.last_expiry.lock().is_some_and(|at| at.elapsed() < EXPIRY_PAUSE_MAX);
@@ -117,7 +124,8 @@ impl Worker {
             }
         }
         let began = Instant::now();
-        let count = groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed || awaits_expiry);
+        let count =
+            groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed || awaits_expiry || has_more);
         let took = took + began.elapsed();
         fragments
             .iter_mut()
@@ -141,9 +149,17 @@ impl Worker {
         let Some(bytes_min) = self.store.limits.clustered_bytes() else { return Ok(0) };
         let applied = || (self.progress)().map_or(Lsn::ZERO, |progress| progress.applied);
         let (until, mut count) = (Instant::now() + limit, 0);
+        let awaited = self.awaited_bytes.swap(0, Relaxed);
         for group in clustering::groups(fragments, bytes_min) {
             let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), applied());
-            if began > until || !self.store.has_room() || !self.store.scratch.can_spare(bytes) {
+            if began > until {
+                break;
+            }
+            if !self.can_cluster(bytes) {
+                if awaited == 0 {
+                    info!(bytes, "clustering of history files waits for disk space");
+                }
+                self.awaited_bytes.store(bytes, Relaxed);
                 break;
             }
             self.rewrite(&layers[group.clone()], &usages[group])?;
@@ -153,6 +169,10 @@ impl Worker {
             }
         }
         Ok(count)
+    }
+
+    fn can_cluster(&self, bytes: u64) -> bool {
+        self.store.has_room() && self.store.scratch.can_spare(bytes)
     }
 
     /// Replaces adjacent layers with one that has their live entries, unless any has been replaced since the survey.
@@ -187,8 +207,10 @@ impl Worker {
 
     fn survey(&self) -> Result<Survey, FileError> {
         let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), BTreeMap::new());
+        let recounts_max = self.store.limits.tallies_max() as usize;
         self.log.for_each_shard(|name, shard| {
-            if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact()) {
+            if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact() && recounts.len() < recounts_max)
+            {
                 recounts.insert(
                     name.clone(),
                     Recount { cold: cold.clone(), next: cold.seqnos().start, data_bytes: 0 },
@@ -223,12 +245,14 @@ impl Worker {
             });
         }
         let _working = self.store.working.read();
+        let (is_partial, mut has_more) = (recounts.len() == recounts_max, false);
         for (name, Recount { cold, next, data_bytes }) in recounts {
             if next == cold.seqnos().end && loads == self.log.loads() {
                 self.log.correct_size(&name, &cold, data_bytes);
+                has_more = is_partial;
             }
         }
-        Ok(Survey { layers, usages, fragments, skipped })
+        Ok(Survey { layers, usages, fragments, skipped, has_more })
     }
 
     fn survey_layer(

@@ -128,7 +128,10 @@ impl LayerStore {
         tracing::debug!(file = %name, bytes = layer.bytes, "history file written");
         layer.awaits_upload.store(self.rewrites_archive() && name.to <= self.end(), Relaxed);
         let replaced: Vec<Arc<Layer>> = self.insert(layer.clone());
-        self.sweep();
+        // An eviction replaces none. Writes can wait for it, and closing a large deleted file takes long.
+        if !replaced.is_empty() {
+            self.sweep();
+        }
         replaced
             .iter()
             .filter(|old| old.path != layer.path)

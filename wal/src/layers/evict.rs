@@ -1,17 +1,16 @@
-//! Writes the oldest resident entries to a new layer, and then evicts them (H2).
+//! Writes the oldest resident entries to a new layer, and then evicts them (H2). If memory is short, that includes heads (H11).
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread::{self, Thread};
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, Seqno};
-use headwater_shard_log::{Relief, Shard};
-use parking_lot::Mutex;
+use headwater_shard_log::{Census, HeadCensus, Shard, ShardLog};
 
 use super::create::Draft;
 use super::maintenance::TICK;
-use super::{Limits, Worker, policy};
+use super::{LayerStore, Worker, policy};
 use crate::error::FileError;
 use crate::reserve::check_free;
 
@@ -21,58 +20,33 @@ const SLICE_BYTES: u32 = 256 << 10;
 /// A census scans all shards for evictable memory. Periodic ones are at least this multiple of their duration apart.
 const CENSUS_PAUSE_FACTOR: u32 = 100;
 
-/// Tells the evicting thread when to work, and writers whether to wait for it (H6).
-#[derive(Default)]
-pub(super) struct Pressure {
-    /// The bytes of memory that eviction cannot free, as of the last census, or the lowest total usage since if that is
-    /// less. Later growth counts as evictable until the next census.
-    unevictable: AtomicU64,
-    /// Set while a write waits for an eviction to free memory.
-    pub(super) is_urgent: AtomicBool,
-    /// Eviction pauses until this LSN is applied; 0 if it is not paused. Set when the entries to evict are ahead of the
-    /// applied LSN, as after loading a checkpoint.
-    resume_at: AtomicU64,
-    pub(super) thread: Mutex<Option<Thread>>,
-    error: Mutex<Option<String>>,
-}
-
-impl Pressure {
-    pub(super) fn unevictable(&self) -> u64 {
-        self.unevictable.load(Relaxed)
+impl LayerStore {
+    /// Evicts the heads that were last used by `used_by` and that its layers have, and returns their number.
+    pub fn evict_heads(&self, log: &ShardLog, used_by: u64) -> u64 {
+        let _extending = self.extending.lock();
+        let is_valid = self.validity();
+        log.evict_heads(used_by, |lsn| is_valid(lsn) == Some(true))
     }
 
-    pub(super) fn error(&self) -> Option<String> {
-        self.error.lock().clone()
-    }
-
-    pub(super) fn observe(&self, limits: Limits, used: u64) {
-        if used < self.unevictable() {
-            self.unevictable.store(used, Relaxed);
-        } else if self.is_due(limits, used) {
-            self.wake();
+    /// Evicts heads without writing a layer, while no thread does so.
+    pub(super) fn evict_heads_in_recovery(&self, log: &ShardLog) {
+        let used = log.memory_bytes();
+        if self.limits.is_short_in_recovery(used, self.pressure.recovered.load(Relaxed)) {
+            let is_valid = self.validity();
+            let census = log.head_census(|lsn| is_valid(lsn) == Some(true));
+            if let Some((used_by, _)) =
+                policy::oldest_heads(&census, self.limits.excess_heads(used, census.bytes(), false))
+            {
+                self.evict_heads(log, used_by);
+            }
+            self.pressure.recovered.store(log.memory_bytes(), Relaxed);
         }
     }
 
-    pub(super) fn relieve(&self, limits: Limits, used: u64) -> Relief {
-        if limits.offloading(None) == Limits::default() || used < self.unevictable() + limits.batch_min() {
-            return Relief::None;
-        }
-        self.is_urgent.store(true, Relaxed);
-        let relief = if self.resume_at.load(Relaxed) > 0 { Relief::AfterReplay } else { Relief::Coming };
-        if self.wake() { self.error().map_or(relief, Relief::Blocked) } else { Relief::None }
-    }
-
-    fn threshold(&self, limits: Limits) -> u64 {
-        if self.is_urgent.load(Relaxed) { limits.batch_min() } else { limits.threshold(self.unevictable()) }
-    }
-
-    fn is_due(&self, limits: Limits, used: u64) -> bool {
-        used.saturating_sub(self.unevictable()) >= self.threshold(limits)
-    }
-
-    /// Wakes the eviction thread. Returns false if none is running.
-    fn wake(&self) -> bool {
-        self.thread.lock().as_ref().map(Thread::unpark).is_some()
+    /// Tells whether the layer of an LSN is valid, if there is one. A head in a corrupt layer may have no other copy.
+    fn validity(&self) -> impl Fn(Lsn) -> Option<bool> + use<> {
+        let layers = self.layers();
+        move |lsn| Some(!layers.get(layers.partition_point(|layer| layer.name.to < lsn))?.is_corrupt())
     }
 }
 
@@ -95,17 +69,17 @@ impl Worker {
     }
 
     pub(super) fn run_evictions(&self) {
-        let (pressure, mut last_census) = (&self.store.pressure, (0, Instant::now()));
+        let (pressure, mut last_census) = (&self.store.pressure, ((0, 0), Instant::now()));
         while !self.is_stopped() {
-            self.store.sweep();
             let mut result = self.evict_excess();
             pressure.is_urgent.store(false, Relaxed);
-            // Recount `unevictable` periodically: an append makes the shard's previous head evictable, which the total
+            // Recount periodically: an append makes the shard's previous head evictable, which the total
             // memory usage does not show.
-            let (used, began) = (self.log.memory_bytes(), Instant::now());
-            if pressure.unevictable() > 0 && used != last_census.0 && began >= last_census.1 && result.is_ok()
-            {
-                pressure.unevictable.store(used.saturating_sub(self.log.census().evictable), Relaxed);
+            let (used, began) =
+                ((self.log.memory_bytes(), self.store.written_bytes.load(Relaxed)), Instant::now());
+            // A repaired layer makes its heads evictable.
+            if pressure.kept() > 0 && used != last_census.0 && began >= last_census.1 && result.is_ok() {
+                self.census();
                 last_census = (used, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));
                 result = self.evict_excess();
             }
@@ -115,6 +89,19 @@ impl Worker {
                 self.sleep(Duration::from_secs(1));
             }
         }
+    }
+
+    /// Finds out what can be evicted, and tells the writers.
+    fn census(&self) -> (Census, HeadCensus) {
+        let (before, entries) = (self.log.memory_bytes(), self.log.census());
+        let kept = before.min(self.log.memory_bytes()).saturating_sub(entries.evictable);
+        let mut heads = HeadCensus::default();
+        if self.store.limits.may_evict_heads(kept) {
+            let is_valid = self.store.validity();
+            heads = self.log.head_census(|lsn| is_valid(lsn) != Some(false));
+        }
+        self.store.pressure.set(kept, heads.bytes());
+        (entries, heads)
     }
 
     /// Evicts the oldest entries if that is due, and writes at most one layer for them. Returns whether it did either.
@@ -128,14 +115,19 @@ impl Worker {
             return Ok(false);
         }
         pressure.resume_at.store(0, Relaxed);
-        let (before, census) = (self.log.memory_bytes(), self.log.census());
-        let used = before.min(self.log.memory_bytes());
-        pressure.unevictable.store(used.saturating_sub(census.evictable), Relaxed);
-        let threshold = pressure.threshold(self.store.limits);
-        let Some(end) = policy::eviction_end(&census, threshold, self.store.end()) else { return Ok(false) };
+        let (limits, (entries, heads)) = (self.store.limits, self.census());
+        let is_urgent = pressure.is_urgent.load(Relaxed);
+        let end = policy::eviction_end(&entries, pressure.threshold(limits), self.store.end());
+        // A waiting write takes the memory of other entries first.
+        let heads = policy::oldest_heads(&heads, pressure.excess_heads(limits, is_urgent && end.is_none()));
+        let Some(end) = end.max(heads.map(|(_, end)| end)) else { return Ok(false) };
         let Some(progress) = (self.progress)() else { return Ok(false) };
-        let has_progressed = progress.applied >= first_end
+        let mut has_progressed = progress.applied >= first_end
             && self.evict_to(self.fit(end.clamp(first_end, progress.applied), first_end)?)?;
+        if let Some((used_by, _)) = heads {
+            has_progressed |= self.store.evict_heads(&self.log, used_by) > 0;
+            self.census();
+        }
         if end.max(first_end) > progress.applied {
             // Pause until replay has advanced by a batch, or each replayed record would get a layer of its own.
             let after_batch = progress.applied.get() + self.store.limits.batch_min();

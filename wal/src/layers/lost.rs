@@ -67,7 +67,7 @@ impl LayerStore {
     pub fn lost_entries(&self, log: &ShardLog) -> Vec<(ShardName, Range<u64>)> {
         let (corrupt, mut lost) = (self.corrupt_layers(), Vec::new());
         let Some(span) = span(&corrupt) else { return lost };
-        for (name, tally) in self.census(log, &corrupt).evicted {
+        for (name, tally) in self.censuses(log, &corrupt).flat_map(|census| census.evicted) {
             lost.extend(tally.gaps_in(span.clone()).map(|gap| (name.clone(), gap.clone())));
         }
         lost
@@ -91,18 +91,34 @@ impl LayerStore {
         self.layers().iter().filter(|layer| layer.is_corrupt()).cloned().collect()
     }
 
-    /// Invariant: an entry that is evicted, and whose LSN is in a `corrupt` layer's range, is in a gap of the result.
-    fn census(&self, log: &ShardLog, corrupt: &[Arc<Layer>]) -> Census {
+    /// Covers all shards in name order, a bounded number at a time.
+    ///
+    /// Invariant: an entry that is evicted, and whose LSN is in a `corrupt` layer's range, is in a gap of a result.
+    fn censuses(&self, log: &ShardLog, corrupt: &[Arc<Layer>]) -> impl Iterator<Item = Census> {
+        let mut names = log.all_shards().peekable();
+        std::iter::from_fn(move || names.peek().is_some().then(|| self.census(log, corrupt, &mut names)))
+    }
+
+    fn census(
+        &self,
+        log: &ShardLog,
+        corrupt: &[Arc<Layer>],
+        names: &mut impl Iterator<Item = ShardName>,
+    ) -> Census {
         let mut census = Census::default();
-        let Some(span) = span(corrupt) else { return census };
-        log.for_each_shard(|name, shard| {
-            if let Some(cold) = shard.cold().filter(|_| shard.may_overlap(&span)) {
-                census.evicted.insert(name.clone(), Tally::new(cold));
-            }
-            if !shard.resident_in(&span).is_empty() {
-                census.resident.push((name.clone(), shard.first_resident()));
-            }
-        });
+        let span = span(corrupt).unwrap_or_default();
+        while (census.evicted.len() as u64) < self.limits.tallies_max()
+            && let Some(name) = names.next()
+        {
+            log.read(name.as_str(), |shard| {
+                if let Some(cold) = shard.cold().filter(|_| shard.may_overlap(&span)) {
+                    census.evicted.insert(name.clone(), Tally::new(cold));
+                }
+                if !shard.resident_in(&span).is_empty() {
+                    census.resident.push((name.clone(), shard.first_resident()));
+                }
+            });
+        }
         let is_apart = |layer: &&Arc<Layer>| {
             let next = corrupt.get(corrupt.partition_point(|other| other.name.to <= layer.name.from));
             next.is_none_or(|other| layer.name.to <= other.name.from)
@@ -120,10 +136,15 @@ impl LayerStore {
 
     fn tally(&self, layer: &Arc<Layer>, tallies: &mut BTreeMap<ShardName, Tally>) -> io::Result<()> {
         let mut cursor = self.cursor(layer, Reach::Disk)?;
-        while !tallies.is_empty() && cursor.advance()? {
+        let Some((first, last)) = tallies.keys().next().zip(tallies.keys().next_back().cloned()) else {
+            return Ok(());
+        };
+        let mut has_run = cursor.seek_prefix(first.as_str().as_bytes())?;
+        while has_run && *cursor.run().shard <= *last.as_str().as_bytes() {
             if let Some(tally) = tallies.get_mut(str::from_utf8(&cursor.run().shard).unwrap_or_default()) {
                 tally.add(&cursor.run().seqnos);
             }
+            has_run = cursor.advance()?;
         }
         Ok(())
     }
@@ -138,12 +159,18 @@ impl Worker {
             return Ok(0);
         }
         let Some(progress) = (self.progress)() else { return Ok(0) };
-        let (Census { evicted, resident }, mut count) = (self.store.census(&self.log, &corrupt), 0);
-        for layer in &corrupt {
-            if evicted.values().any(|tally| tally.gaps_in(layer.name.range()).next().is_some()) {
-                continue;
+        let (mut unneeded, mut resident) = (corrupt.clone(), Vec::new());
+        for census in self.store.censuses(&self.log, &corrupt) {
+            self.check_stop()?;
+            unneeded.retain(|layer| {
+                census.evicted.values().all(|tally| tally.gaps_in(layer.name.range()).next().is_none())
+            });
+            resident.extend(census.resident);
+            if unneeded.is_empty() {
+                break;
             }
-            count += 1;
+        }
+        for layer in &unneeded {
             // H3: the new layer must have every live entry of its range. None was evicted at the census, and these
             // locks keep any from being evicted or loaded from here on.
             let _exclusive =
@@ -159,6 +186,6 @@ impl Worker {
                 self.write(layer.name.range())?;
             }
         }
-        Ok(count)
+        Ok(unneeded.len())
     }
 }

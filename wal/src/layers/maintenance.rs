@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,8 @@ pub struct Worker {
     pub(super) log: Arc<ShardLog>,
     pub(super) store: Arc<LayerStore>,
     pub(super) progress: Box<dyn Fn() -> Option<Progress> + Send + Sync>,
+    /// The size of the clustered layer for which the disk had no room, or 0.
+    pub(super) awaited_bytes: AtomicU64,
     stop: AtomicBool,
 }
 
@@ -59,6 +61,7 @@ impl Worker {
             log: log.clone(),
             store: store.clone(),
             progress: Box::new(progress),
+            awaited_bytes: AtomicU64::new(0),
             stop: AtomicBool::new(false),
         }
     }

@@ -42,14 +42,9 @@ impl Mirror {
     }
 
     fn create(scratch: &Scratch, layer: &Arc<Layer>, size: u64) -> Option<Arc<Mirror>> {
-        scratch.mirrors.has_room(LIFETIME, MIRRORS_MAX).then_some(())?;
+        let copy = scratch.create(scratch.mirrors.has_room(LIFETIME, MIRRORS_MAX), size)?;
         let blocks = (0..size.div_ceil(BLOCK_BYTES as u64)).map(|_| NOT_STORED.into()).collect();
-        Some(scratch.mirrors.add(
-            layer,
-            Mirror { copy: scratch.create(size)?, size, blocks },
-            LIFETIME,
-            MIRRORS_MAX,
-        ))
+        Some(scratch.mirrors.add(layer, Mirror { copy, size, blocks }, LIFETIME, MIRRORS_MAX))
     }
 
     fn range_of(&self, blocks: Range<usize>) -> Range<u64> {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use headwater_protocol::Lsn;
-use headwater_shard_log::Census;
+use headwater_shard_log::{Census, HeadCensus};
 
 /// The memory of the entries in one new layer, roughly.
 pub(super) const LAYER_BYTES_MAX: u64 = 64 << 20;
@@ -54,6 +54,11 @@ impl Limits {
         self.offload_above.is_none_or(|local| local >= 4 * bytes).then_some(bytes)
     }
 
+    /// The most shards that one pass over the indexes keeps a tally of. Each takes several times an idle shard's memory.
+    pub(super) fn tallies_max(self) -> u64 {
+        (self.quota / 8192).clamp(4096, 1 << 20)
+    }
+
     /// The least evictable memory, in bytes, that justifies writing a layer.
     pub(super) fn batch_min(self) -> u64 {
         (self.quota / 64).min(LAYER_BYTES_MAX).min(self.evict_above.unwrap_or(u64::MAX)).max(256)
@@ -64,6 +69,38 @@ impl Limits {
         let room = self.quota.saturating_sub(unevictable);
         self.evict_above.map_or(room / 2, |bytes| bytes.min(room / 4 * 3)).max(self.batch_min())
     }
+
+    /// How much of the memory of evictable `heads` to free. `kept` is the usage without the entries below them.
+    ///
+    /// H11: heads may fill three quarters of what the idle shards leave of the quota, and are then reduced to half. For a
+    /// write that waits, they are reduced to a quarter.
+    pub(super) fn excess_heads(self, kept: u64, heads: u64, is_urgent: bool) -> u64 {
+        let quarter = self.quota.saturating_sub(kept.saturating_sub(heads)) / 4;
+        let target = if is_urgent { quarter } else { 2 * quarter };
+        let is_due = (is_urgent || heads > 3 * quarter) && heads >= target + self.batch_min();
+        if is_due { heads - target } else { 0 }
+    }
+
+    /// Whether any heads can be in excess at this usage.
+    pub(super) fn may_evict_heads(self, kept: u64) -> bool {
+        kept > self.quota / 4
+    }
+
+    /// Reads leave the last of the quota to writes.
+    pub(super) fn may_restore_head(self, used: u64) -> bool {
+        used.saturating_add(self.batch_min()) <= self.quota
+    }
+
+    /// Whether recovery evicts heads at the usage `used`. It was `before` after the previous time.
+    pub(super) fn is_short_in_recovery(self, used: u64, before: u64) -> bool {
+        used > self.quota && used > before + before / 16
+    }
+}
+
+/// To free `bytes`, the heads to evict are those last used by this time. Also returns the LSN that the layers must reach.
+pub(super) fn oldest_heads(census: &HeadCensus, bytes: u64) -> Option<(u64, Lsn)> {
+    let oldest = census.samples.iter().take(bytes.div_ceil(census.sample_bytes.max(1)) as usize);
+    oldest.copied().reduce(|(_, end), (used_at, lsn)| (used_at, end.max(lsn)))
 }
 
 /// Whether optional work may take `bytes` of a disk with `free` bytes.
@@ -141,6 +178,17 @@ mod tests {
             cases.map(|(free, mib): (u64, u64)| can_spare(free << 20, mib << 20)),
             [false, true, false]
         );
+    }
+
+    #[test]
+    fn h11_heads_are_evicted_only_when_they_crowd_the_quota() {
+        let excess = |(idle, heads, is_urgent): (u64, u64, bool)| {
+            Limits::new(128 << 20, None).excess_heads((idle + heads) << 20, heads << 20, is_urgent) >> 20
+        };
+        let cases =
+            [(0, 96, false), (0, 97, false), (88, 31, false), (0, 33, true), (0, 40, true), (127, 1, true)];
+        assert_eq!(cases.map(excess), [0, 33, 11, 0, 8, 0]);
+        assert_eq!(Limits::default().excess_heads(1 << 50, 1 << 50, true), 0);
     }
 
     #[test]

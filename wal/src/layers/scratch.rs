@@ -18,6 +18,7 @@ use crate::reserve::free_bytes;
 
 /// After an I/O error, no file is created for this long.
 const RETRY: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_secs(600);
 /// A file counts as in use for this long after each use.
 const IN_USE: Duration = Duration::from_secs(10);
 
@@ -27,6 +28,7 @@ pub(super) struct Scratch {
     /// The sum of the sizes that the files may reach.
     reserved: Arc<AtomicU64>,
     failed: Mutex<Option<Instant>>,
+    warned: Mutex<Option<Instant>>,
     pub(super) mirrors: Slots<Mirror>,
     pub(super) spills: Slots<Spill>,
 }
@@ -49,10 +51,19 @@ impl Scratch {
         Scratch { dir, ..Scratch::default() }
     }
 
-    /// A file for up to `bytes`, if the disk can easily spare them.
-    pub(super) fn create(&self, bytes: u64) -> Option<ScratchFile> {
+    /// A file for up to `bytes`, if its kind has a free slot and the disk can easily spare them.
+    pub(super) fn create(&self, has_slot: bool, bytes: u64) -> Option<ScratchFile> {
         // Twice what keeping it takes, so that the next sweep does not delete it.
-        if self.has_failed() || !self.can_spare(2 * (self.reserved.load(Relaxed) + bytes)) {
+        if !has_slot || !self.can_spare(2 * (self.reserved.load(Relaxed) + bytes)) {
+            let mut warned = self.warned.lock();
+            if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                let why = if has_slot { "too little free disk space" } else { "too many are in use" };
+                warn!(why, "no temporary file; reading history files repeatedly");
+                *warned = Some(Instant::now());
+            }
+            return None;
+        }
+        if self.has_failed() {
             return None;
         }
         let file = tempfile::tempfile_in(&self.dir).inspect_err(|error| self.fail(error)).ok()?;
@@ -138,5 +149,27 @@ impl<T> Slots<T> {
         let is_unused = |slot: &mut Slot<T>| slot.expires <= Instant::now() || !keep(&slot.layer);
         let unused = Vec::from_iter(self.0.lock().extract_if(.., is_unused));
         drop(unused);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::Lsn;
+
+    use super::*;
+
+    #[test]
+    fn h9_files_are_bounded_in_number_and_expire() {
+        let (slots, hour) = (Slots::default(), Duration::from_secs(3600));
+        let layer = Layer::missing(&PathBuf::new(), Lsn::ZERO..Lsn::new(8));
+        let kept = || Vec::from_iter(slots.0.lock().iter().map(|slot| *slot.value));
+        for (value, lifetime) in [(1, hour), (2, hour / 2), (3, hour)] {
+            assert!(slots.has_room(hour, 2), "{value}");
+            slots.add(&layer, value, lifetime, 2);
+        }
+        assert_eq!((kept(), slots.has_room(hour, 2)), (vec![1, 3], false));
+        slots.renew(&layer, Duration::ZERO, |value| *value == 1).unwrap();
+        slots.retain(&|_| true);
+        assert_eq!(kept(), [3]);
     }
 }

@@ -155,6 +155,32 @@ fn a4_stubs_are_adopted_on_a_full_disk() {
 }
 
 #[test]
+fn h11_a_head_is_evicted_and_left_out_of_a_checkpoint() {
+    let evict = |dir: &Path| {
+        let store = LayerStore::open(dir, Limits::default()).unwrap();
+        let (log, end) = (Arc::new(ShardLog::with_store(store.clone())), store.horizon());
+        let (metadata, _) = checkpoint::load(&checkpoint::list(dir).unwrap()[0].1, &log).unwrap();
+        log.record(Lsn::new(8), None).start_format(4);
+        let progress = move || Some(layers::Progress::new(end, end, end));
+        layers::Worker::with_store(&log, &store, progress).evict_to(Lsn::new(800)).unwrap();
+        assert_eq!(store.evict_heads(&log, u64::MAX), 1);
+        checkpoint::write_quiescent(dir, &metadata, &log).unwrap();
+    };
+    check_every_crash(
+        Disk::Roomy,
+        |dir| prepare(dir, &[320], &[320]),
+        evict,
+        |dir, (), has_returned| {
+            recover(dir);
+            let log = ShardLog::new();
+            let (_, info) = checkpoint::load(&checkpoint::list(dir).unwrap()[0].1, &log).unwrap();
+            assert_eq!((log.entries(), log.head("s").unwrap().0.data), (10, "entry".into()));
+            assert!(info.entries == 0 || !has_returned);
+        },
+    );
+}
+
+#[test]
 fn h5_layers_are_merged_while_a_read_keeps_them_open() {
     let prepare = |dir: &Path| prepare(dir, &[80, 160, 240, 320, 400, 480, 560, 640], &[640]);
     let compact = |dir: &Path| {

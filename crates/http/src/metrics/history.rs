@@ -18,6 +18,7 @@ impl Text {
                 history.offloaded_files,
             ),
             ("headwater_history_offloaded_bytes", "Size of the offloaded files.", history.offloaded_bytes),
+            ("headwater_history_idle_shards", "Shards whose heads are evicted.", history.idle_shards),
         ] {
             self.gauge(name, help, value as f64);
         }

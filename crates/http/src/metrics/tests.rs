@@ -20,7 +20,7 @@ fn report(role: Role) -> NodeReport {
         "memory": { "used_bytes": 512, "quota_bytes": 2048, "client_bytes": 64, "client_budget_bytes": 128 },
         "history": {
             "files": 1, "disk_bytes": 2, "corrupt_files": 3, "entries": 4, "data_bytes": 5, "read_bytes": 6,
-            "written_bytes": 7, "offloaded_files": 8, "offloaded_bytes": 9, "fetched_bytes": 10,
+            "written_bytes": 7, "offloaded_files": 8, "offloaded_bytes": 9, "fetched_bytes": 10, "idle_shards": 11,
         },
     });
     let embedded = |lag_bytes: u64, read_lease: bool| {
@@ -169,7 +169,7 @@ fn history_files_are_exported() {
     assert_eq!(
         samples("headwater_history_"),
         "files 1, disk_bytes 2, corrupt_files 3, entries 4, data_bytes 5, offloaded_files 8, offloaded_bytes 9, \
-         read_bytes_total 6, written_bytes_total 7, fetched_bytes_total 10"
+         idle_shards 11, read_bytes_total 6, written_bytes_total 7, fetched_bytes_total 10"
     );
     assert_eq!(samples("headwater_archive_history_"), "files 8, bytes 9");
 }

@@ -1,6 +1,6 @@
 //! Serves consecutive head requests behind one freshness check, from the input buffer straight into the output.
 //!
-//! A run only takes requests that succeed. It ends before any other, which then takes the general path (C1).
+//! A run only takes requests that succeed from memory. It ends before any other, which then takes the general path (C1).
 
 use std::cell::RefCell;
 use std::time::Instant;
@@ -56,7 +56,10 @@ impl Query for HeadRun<'_> {
                 encode_head(read.id, head.map(|(bounds, data)| (bounds.head, data)), reflects, out);
                 Some(())
             };
-            let found = log.visit_head(shard, |bounds, data| respond(Some((bounds, data))));
+            let found = log.read(shard, |shard| {
+                log.note_read(shard, position);
+                respond(Some((shard.bounds(), shard.resident_head()?)))
+            });
             if found.unwrap_or_else(|| respond(None)).is_none() {
                 break;
             }

@@ -40,7 +40,7 @@ pub enum Found {
     Reply(Reply),
     /// The state has passed a barrier.
     Passed(Reflects),
-    /// A scan has yet to read evicted entries.
+    /// A scan or a head has yet to read evicted entries.
     Planned(Box<PlannedScan>),
 }
 
@@ -96,7 +96,10 @@ impl Lookup {
         match self {
             Lookup::Head(shard) | Lookup::HeadWithMeta(shard) => {
                 let query = HeadQuery::new(shard, matches!(self, Lookup::HeadWithMeta(_)));
-                let ((entry, meta, reflects), bounds) = query.execute(log, position, served);
+                let ((entry, meta, reflects), bounds) = match query.execute(log, position, served) {
+                    (Ok(head), bounds) => (head, bounds),
+                    (Err(plan), bounds) => return (Found::Planned(plan), bounds),
+                };
                 let reply = Reply::Head { entry, reflects };
                 (Found::Reply(if meta.is_none() { reply } else { reply.with_meta(vec![meta]) }), bounds)
             }

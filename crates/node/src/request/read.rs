@@ -5,6 +5,7 @@
 
 mod cold;
 mod entries;
+mod heads;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,6 +23,7 @@ use crate::reserved::policies::Policies;
 use crate::{Found, Handled, Lookup, LookupQuery, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
 use entries::SlicedRead;
+use heads::PlannedHeads;
 
 /// A read of more shards takes longer than a slice, so it first yields to the thread's other tasks.
 pub(crate) const SHORT_SHARDS: u32 = 256;
@@ -201,31 +203,46 @@ impl Read {
             Read::Retention { .. } => INLINE_SHARDS_MAX,
             Read::Head { .. } => 1,
         };
-        if shards <= INLINE_SHARDS_MAX {
+        let found = if shards <= INLINE_SHARDS_MAX {
             if shards > SHORT_SHARDS {
                 next_slice().await;
             }
             let view = log.view(Whole).await;
-            return Ok(self.read_at_once(view, barrier));
+            self.read_at_once(view, barrier)
+        } else {
+            let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
+            let meta_bytes = if matches!(self, Read::HeadsWithMeta { .. }) { PackedMeta::BYTES } else { 0 };
+            charge.raise_to(u64::from(shards) * (size_of::<Option<ShardInfo>>() + meta_bytes) as u64)?;
+            unblock_detached(move || self.read_at_once(log.blocking_view(), barrier))
+                .await
+                .ok_or(Error::Stopping)?
+        };
+        match found {
+            Ok(reply) => Ok(reply),
+            Err(heads) => Box::pin(heads.read(log, account, deadline)).await,
         }
-        let (_exclusive, mut charge, log) = (account.exclusive().await, account.charge(), log.clone());
-        let meta_bytes = if matches!(self, Read::HeadsWithMeta { .. }) { PackedMeta::BYTES } else { 0 };
-        charge.raise_to(u64::from(shards) * (size_of::<Option<ShardInfo>>() + meta_bytes) as u64)?;
-        unblock_detached(move || self.read_at_once(log.blocking_view(), barrier)).await.ok_or(Error::Stopping)
     }
 
     /// Reads without yielding. The log must contain every record up to `barrier`.
-    pub(crate) fn read_at_once(self, view: View<'_, Whole>, barrier: Reflects) -> Reply {
+    pub(crate) fn read_at_once(
+        self,
+        view: View<'_, Whole>,
+        barrier: Reflects,
+    ) -> Result<Reply, PlannedHeads> {
         let Reflects { lsn, served } = barrier;
-        match self {
+        Ok(match self {
             Read::Names { prefix, after, limit } => {
                 let query = NamesQuery::new(prefix.parts(), &after, limit);
                 let (names, more, reflects) = query.execute(&view, lsn, served).0;
                 Reply::Names { names, more, reflects }
             }
             Read::Heads { ref shards, with_data } | Read::HeadsWithMeta { ref shards, with_data } => {
-                let query = HeadsQuery::new(shards, with_data, matches!(self, Read::HeadsWithMeta { .. }));
+                let with_meta = matches!(self, Read::HeadsWithMeta { .. });
+                let query = HeadsQuery::new(shards, with_data, with_meta);
                 match query.execute(&view, lsn, served).0 {
+                    Ok((shards, metas, reflects)) if query.lacks_data(&shards) => {
+                        return Err(PlannedHeads { shards, metas, with_meta, reflects });
+                    }
                     Ok((shards, metas, reflects)) => Reply::Heads { shards, reflects }.with_meta(metas),
                     Err(error) => error.into(),
                 }
@@ -248,7 +265,7 @@ impl Read {
                 })
             }
             Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),
-        }
+        })
     }
 }
 

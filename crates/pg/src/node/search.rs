@@ -81,7 +81,7 @@ fn lsn_of(shard: &Shard, seqno: Seqno) -> RangeInclusive<Lsn> {
     } else if let Some(cold) = shard.cold_from(seqno) {
         let (start, end) = cold.lsn_of(seqno.get()).into_inner();
         // A checkpoint can leave a bound that is later than the first resident entry.
-        start..=end.min(shard.meta(shard.first_resident()).lsn())
+        start..=end.min(shard.meta(shard.first_with_meta()).lsn())
     } else {
         let lsn = shard.meta(seqno).lsn();
         lsn..=lsn

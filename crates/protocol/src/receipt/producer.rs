@@ -27,12 +27,23 @@ pub fn is_misuse(why: &str) -> bool {
     why.starts_with(SEQUENCE) || why.ends_with(NOT_RECEIPTS)
 }
 
+/// Whether `data` is a receipt, as a node writes one.
+pub fn is_receipt(data: &[u8]) -> bool {
+    data.starts_with(br#"{"shard":"#) && Receipt::parse(data).is_some()
+}
+
 /// An entry of a producer's shard, as JSON.
 #[derive(Serialize, Deserialize)]
 struct Receipt {
     shard: String,
     seqno: Seqno,
     checksum: String,
+}
+
+impl Receipt {
+    fn parse(data: &[u8]) -> Option<Receipt> {
+        serde_json::from_slice(Some(data).filter(|data| data.len() <= RECEIPT_BYTES_MAX)?).ok()
+    }
 }
 
 /// One append of a producer, without its data.
@@ -114,8 +125,7 @@ impl ProducerAppend {
     }
 
     fn parse(&self, entry: &Entry) -> Result<Receipt, String> {
-        let json = Some(&entry.data).filter(|data| data.len() <= RECEIPT_BYTES_MAX);
-        json.and_then(|json| serde_json::from_slice(json).ok())
+        Receipt::parse(&entry.data)
             .ok_or_else(|| format!("shard {} {NOT_RECEIPTS}", Name(self.producer.as_str())))
     }
 

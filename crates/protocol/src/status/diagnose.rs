@@ -111,7 +111,11 @@ impl Findings<'_> {
     fn node(&mut self, report: &NodeReport) {
         self.disk(report);
         if let Some(memory) = &report.memory {
-            self.memory(report.role, memory);
+            self.memory(
+                report.role,
+                memory,
+                report.history.as_ref().map_or(0, |history| history.evictable_head_bytes),
+            );
         }
         if let Some(history) = &report.history {
             self.history(history);
@@ -173,7 +177,7 @@ impl Findings<'_> {
         }
     }
 
-    fn memory(&mut self, role: Role, memory: &MemoryStatus) {
+    fn memory(&mut self, role: Role, memory: &MemoryStatus, evictable: u64) {
         let MemoryStatus { used_bytes, quota_bytes, quota_source, exhausted, .. } = memory;
         let mib = |bytes: &u64| *bytes as f64 / f64::from(1 << 20);
         let quota = format!("{:.1} MiB ({quota_source})", mib(quota_bytes));
@@ -183,7 +187,9 @@ impl Findings<'_> {
             (true, Role::Ro) => {
                 self.add(ReplicaTooSmall, format!("replication has stopped: the quota is {quota}"));
             }
-            _ if u128::from(*used_bytes) * 100 > u128::from(*quota_bytes) * MEMORY_LOW_PERCENT => {
+            _ if u128::from(used_bytes.saturating_sub(evictable)) * 100
+                > u128::from(*quota_bytes) * MEMORY_LOW_PERCENT =>
+            {
                 self.add(MemoryLow, usage);
             }
             _ => {}

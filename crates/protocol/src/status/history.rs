@@ -35,4 +35,8 @@ pub struct HistoryStatus {
     pub fetched_bytes: u64,
     /// Why the node cannot offload files, read offloaded ones, or bring them back.
     pub offload_error: Option<String>,
+    /// The shards whose heads are only in these files.
+    pub idle_shards: u64,
+    /// The memory that the node would free by evicting heads, before it rejected a write.
+    pub evictable_head_bytes: u64,
 }

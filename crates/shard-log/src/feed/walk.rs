@@ -150,7 +150,7 @@ impl<'a, 'm> Walk<'a, 'm> {
             return Rest::None;
         }
         let cold = shard.cold().filter(|cold| after.precedes_lsn(cold.last_lsn()));
-        let first_resident = || shard.meta(shard.first_resident()).lsn();
+        let first_resident = || shard.meta(shard.first_with_meta()).lsn();
         let first_lsn = cold.map_or_else(first_resident, |cold| *cold.lsn_of(cold.seqnos().start).start());
         self.first_lsn = self.first_lsn.min(first_lsn);
         self.last_cold = self.last_cold.max(cold.map(|cold| cold.last_lsn()));

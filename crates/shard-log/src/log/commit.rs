@@ -7,8 +7,9 @@ use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
 use super::{RecordApplier, ShardLog, free, removals};
+use crate::Removal;
 use crate::map::{Map, hash_of};
-use crate::memory::{shard_memory, tombstone_memory};
+use crate::memory::tombstone_memory;
 use crate::names::{Names, Tombstone};
 use crate::shard::{Shard, Violation};
 use crate::step::{Step, StepKind};
@@ -51,12 +52,9 @@ impl ShardLog {
             if self.watches.any() && watched.last() != Some(&step.shard) {
                 watched.push(step.shard.clone());
             }
-            let name = &step.shard;
-            if meta.is_none() || !matches!(step.kind, StepKind::Append | StepKind::Recreate) {
-                self.pins.save(name, count, || (map.get(hash, name.as_str()), names.deleted.get(name)));
-            }
             change.applied(lsn);
-            self.apply_step(step, lsn, meta, hash, map, &mut names).map(|entries| removed.extend(entries))
+            self.apply_step((step, meta), lsn, count, hash, map, &mut names)
+                .map(|entries| removed.extend(entries))
         };
         let mut steps = steps.into_iter().zip(metas).zip(hashes.iter().copied());
         // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
@@ -94,7 +92,9 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
-        let removed = self.delete(&name, Tombstone { head, lsn }, hash, &mut map, &mut names);
+        self.remove_tombstone(&name, hash, &mut map);
+        self.unpack(&name, hash, &mut map, &mut names);
+        let removed = self.delete(&name, Tombstone { head, lsn }, None, hash, &mut map, &mut names);
         change.applied(lsn);
         self.watches.note(&name);
         drop((map, change, names));
@@ -102,8 +102,31 @@ impl ShardLog {
         free(removed.len(), removed);
     }
 
-    /// Returns the entries that the step removed, for the caller to free without a lock.
-    fn apply_step(
+    /// Applies one of a record's `count` steps. Returns the entries that it removed, for the caller to free without a lock.
+    #[inline]
+    pub(super) fn apply_step(
+        &self,
+        (step, meta): (Step, PackedMeta),
+        lsn: Lsn,
+        count: usize,
+        hash: u64,
+        map: &mut Map,
+        names: &mut Names,
+    ) -> Result<Option<VecDeque<Bytes>>, Violation> {
+        let name = &step.shard;
+        let unpacked = self.unpack(name, hash, map, names).then(|| name.clone());
+        if meta.is_none() || !step.kind.adds() {
+            self.pins
+                .save(name, count, || (map.get(hash, name.as_str()), self.packed_tombstone(name.as_str())));
+        }
+        let removed = self.apply_unpacked(step, lsn, meta, hash, map, names);
+        if let Some(name) = unpacked {
+            self.pack_if_idle(&name, hash, map, names);
+        }
+        removed
+    }
+
+    fn apply_unpacked(
         &self,
         step: Step,
         lsn: Lsn,
@@ -115,25 +138,31 @@ impl ShardLog {
         let Step { kind, shard: name, first: seqno, last, data } = step;
         match (kind, map.get_mut(hash, name.as_str())) {
             (StepKind::Append, Some(shard)) => {
-                let appended = shard.append(seqno, data, lsn, meta);
+                let appended = if shard.is_idle() {
+                    self.change_cold(shard, |shard| shard.append_to_idle(seqno, data, lsn, meta))
+                } else {
+                    shard.append(seqno, data, lsn, meta)
+                };
                 self.count(appended.map_err(|head| Violation::NotNext { shard: name, seqno, head })?);
             }
             (StepKind::Recreate, Some(shard)) => {
                 return Err(Violation::NotNext { shard: name, seqno, head: shard.bounds().head });
             }
             (StepKind::Append | StepKind::Recreate, None) => {
-                let deleted = match (kind, names.deleted.get(&name)) {
+                let deleted = match (kind, self.packed_tombstone(name.as_str())) {
                     (StepKind::Append, None) => Lsn::ZERO,
                     (StepKind::Recreate, Some(tombstone)) if seqno > tombstone.head => tombstone.lsn,
-                    (_, Some(&Tombstone { head, .. })) => {
+                    (_, Some(Tombstone { head, .. })) => {
                         return Err(Violation::NotNext { shard: name, seqno, head });
                     }
                     (_, None) => return Err(Violation::NeverWritten { shard: name }),
                 };
                 let shard = Shard::new(seqno, data, lsn, meta, deleted);
-                self.count(shard.size());
-                self.remove_tombstone(&name, names);
+                self.count_shard(&name, &shard);
                 self.insert(&name, shard, hash, map, names);
+                if kind == StepKind::Recreate {
+                    self.remove_tombstone(&name, hash, map);
+                }
             }
             (StepKind::Truncate | StepKind::Delete, None) => {
                 return Err(Violation::NeverWritten { shard: name });
@@ -144,7 +173,14 @@ impl ShardLog {
                 let removal = removals::plan(shard, last.get() + 1, kind == StepKind::Delete, meta);
                 let removed = match last.next() {
                     _ if kind == StepKind::Delete && last == head => {
-                        self.delete(&name, Tombstone { head, lsn }, hash, map, names)
+                        return Ok(Some(self.delete(
+                            &name,
+                            Tombstone { head, lsn },
+                            removal,
+                            hash,
+                            map,
+                            names,
+                        )));
                     }
                     Some(cut) if kind == StepKind::Truncate => {
                         self.cut(shard, cut, lsn).map_err(|_| misfit())?.0
@@ -160,25 +196,25 @@ impl ShardLog {
         Ok(None)
     }
 
-    /// Replaces a shard, if it exists, with its tombstone. Returns the entries below its head.
+    /// Adds a tombstone for a name that is not packed, and removes any shard. Returns the entries below its head.
     fn delete(
         &self,
         name: &ShardName,
         tombstone: Tombstone,
+        removal: Option<Removal>,
         hash: u64,
         map: &mut Map,
         names: &mut Names,
     ) -> VecDeque<Bytes> {
         self.created.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
         self.deleted.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
-        let memory = |tombstone| tombstone_memory(name, tombstone, self.features());
-        let replaced = names.deleted.insert(name.clone(), tombstone).map_or(0, memory);
-        self.names_memory.fetch_add(memory(tombstone) - replaced, Ordering::Relaxed);
-        let Some(mut shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
-        names.live.remove(name);
-        self.shard_count.store(names.live.len() as u64, Ordering::Relaxed);
-        self.names_memory.fetch_sub(shard_memory(name), Ordering::Relaxed);
-        self.uncount_shard(&mut shard);
+        let earlier = map.take_removal(hash, name.as_str());
+        self.packed.write().deleted.set(name.as_str(), &tombstone, Removal::latest(removal, earlier));
+        self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
+        let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
+        names.active.remove(name);
+        self.shard_count.fetch_sub(1, Ordering::Relaxed);
+        self.uncount_shard(name, &shard);
         shard.into_older()
     }
 }

@@ -39,6 +39,28 @@ pub struct Census {
     pub samples: Vec<(Lsn, bool)>,
 }
 
+/// Picks evenly spaced bytes from a sequence of sizes.
+#[derive(Clone, Copy)]
+pub(super) struct Sampler {
+    pub(super) stride: u64,
+    next: u64,
+}
+
+impl Sampler {
+    pub(super) fn new(total: u64) -> Sampler {
+        Sampler { stride: (total / SAMPLES).max(256), next: 0 }
+    }
+
+    /// The offsets of the samples within the next `bytes`.
+    #[inline]
+    pub(super) fn pass(&mut self, bytes: u64) -> impl Iterator<Item = u64> + use<> {
+        let Sampler { stride, next: first } = *self;
+        let count = if first < bytes { (bytes - first).div_ceil(stride) } else { 0 };
+        self.next = first + count * stride - bytes;
+        (0..count).map(move |index| first + index * stride)
+    }
+}
+
 impl ShardLog {
     /// Creates a log that can evict entries to `store`. Its [`visit`](ShardLog::visit), [`scan`](ShardLog::scan) and
     /// [`digest`](ShardLog::digest) cover only the resident ones.
@@ -88,6 +110,27 @@ impl ShardLog {
 
     /// Calls `visit` under a lock, at least once for each shard that exists throughout. It can see part of a commit.
     pub fn for_each_shard(&self, mut visit: impl FnMut(&ShardName, &Shard)) {
+        // By name, because a shard can become idle or active meanwhile.
+        for name in self.all_shards() {
+            self.read(name.as_str(), |shard| visit(&name, shard));
+        }
+    }
+
+    /// The sorted names of the shards that exist throughout, and of some others. It holds no lock between items.
+    pub fn all_shards(&self) -> impl Iterator<Item = ShardName> {
+        // New names must not keep it from ending.
+        let (mut after, last) = (None, self.last_name());
+        std::iter::from_fn(move || {
+            let (names, _) = (after < last)
+                .then(|| self.shards("", after.as_ref().map(ShardName::as_str), SLICE as u32))?;
+            after = Some(names.last()?.clone());
+            Some(names)
+        })
+        .flatten()
+    }
+
+    /// Like [`ShardLog::for_each_shard`], for those that are not idle. It is several times faster.
+    pub(super) fn for_each_active(&self, mut visit: impl FnMut(&ShardName, &Shard)) {
         for map in &self.maps {
             // Backwards, because a deletion moves the last shard forward.
             let mut end = usize::MAX;
@@ -102,32 +145,24 @@ impl ShardLog {
         }
     }
 
-    /// The sorted names of the shards that `wanted` accepts, as [`ShardLog::for_each_shard`] finds them.
+    /// The sorted names of the shards that `wanted` accepts, of those that have a resident entry throughout.
     pub fn shards_where(&self, wanted: impl Fn(&Shard) -> bool) -> Vec<ShardName> {
         let mut names = Vec::new();
-        self.for_each_shard(|name, shard| names.extend(wanted(shard).then(|| name.clone())));
+        self.for_each_active(|name, shard| names.extend(wanted(shard).then(|| name.clone())));
         names.sort_unstable();
         names.dedup();
         names
     }
 
-    /// Samples the resident entries. Its time follows the number of shards.
+    /// Samples the resident entries. Its time follows the number of active shards.
     pub fn census(&self) -> Census {
-        let stride = (self.memory_bytes() / SAMPLES).max(256);
-        let (mut census, mut next) = (Census { sample_bytes: stride, ..Census::default() }, [0, 0]);
-        self.for_each_shard(|_, shard| {
+        let [mut entries, mut heads] = [Sampler::new(self.memory_bytes()); 2];
+        let mut census = Census { sample_bytes: entries.stride, ..Census::default() };
+        self.for_each_active(|_, shard| {
             let (older, head) = shard.memory();
             census.evictable += older;
-            for (bytes, is_head) in [(older, false), (head, true)] {
-                let next = &mut next[usize::from(is_head)];
-                while *next < bytes {
-                    census
-                        .samples
-                        .push((shard.lsn_at_fraction(if is_head { bytes } else { *next }, bytes), is_head));
-                    *next += stride;
-                }
-                *next -= bytes;
-            }
+            census.samples.extend(entries.pass(older).map(|at| (shard.lsn_at_fraction(at, older), false)));
+            census.samples.extend(heads.pass(head).map(|_| (shard.meta(shard.head()).lsn(), true)));
         });
         census.samples.sort_unstable();
         census
@@ -136,7 +171,7 @@ impl ShardLog {
     /// The memory of the resident entries that belong in a layer of `range`. Counting stops beyond `enough`.
     pub fn memory_in(&self, range: &Range<Lsn>, enough: u64) -> u64 {
         let mut bytes = 0;
-        self.for_each_shard(|_, shard| {
+        self.for_each_active(|_, shard| {
             let seqnos = shard.resident_in(range);
             let Ok(first) = Seqno::new(seqnos.start) else { return };
             for (_, data) in seqnos.zip(shard.entries_from(first)) {
@@ -201,18 +236,22 @@ impl ShardLog {
     }
 
     /// Counts a shard that enters the log.
-    pub(super) fn count_shard(&self, shard: &Shard) {
+    pub(super) fn count_shard(&self, name: &ShardName, shard: &Shard) {
         self.count(shard.size());
-        if shard.cold().is_some() {
-            self.recount(&mut self.evicted.lock(), [0; 3], cold_size(shard));
+        self.names_memory.fetch_add(name.as_str().len() as u64 + shard.overhead(), Relaxed);
+        if let Some(cold) = shard.cold() {
+            self.recount(&mut self.evicted.lock(), [0; 3], [cold.len(), cold.data_bytes(), 0]);
         }
     }
 
     /// Counts a shard that has left the log.
-    pub(super) fn uncount_shard(&self, shard: &mut Shard) {
+    pub(super) fn uncount_shard(&self, name: &ShardName, shard: &Shard) {
         self.uncount(shard.size());
-        if shard.cold().is_some() {
-            self.cut_cold(shard, Seqno::MAX);
+        self.names_memory.fetch_sub(name.as_str().len() as u64 + shard.overhead(), Relaxed);
+        if let Some(cold) = shard.cold() {
+            let mut evicted = self.evicted.lock();
+            self.recount(&mut evicted, [cold.len(), cold.data_bytes(), 0], [0; 3]);
+            evicted.removals += 1;
         }
     }
 
@@ -222,11 +261,11 @@ impl ShardLog {
         change: impl FnOnce(&mut Shard) -> R,
     ) -> Option<R> {
         let hash = hash_of(name.as_str());
-        self.map(hash).write().get_mut(hash, name.as_str()).map(change)
+        self.change_in(&mut self.map(hash).write(), hash, name, |shard| (change(shard), None))
     }
 
     /// `change` runs under the lock of the totals, so that they never count an entry twice or not at all.
-    fn change_cold<R>(&self, shard: &mut Shard, change: impl FnOnce(&mut Shard) -> R) -> R {
+    pub(super) fn change_cold<R>(&self, shard: &mut Shard, change: impl FnOnce(&mut Shard) -> R) -> R {
         let (mut evicted, before) = (self.evicted.lock(), cold_size(shard));
         let result = change(shard);
         self.recount(&mut evicted, before, cold_size(shard));
@@ -244,5 +283,5 @@ impl ShardLog {
 }
 
 fn cold_size(shard: &Shard) -> [u64; 3] {
-    shard.cold().map_or([0; 3], |cold| [cold.len(), cold.data_bytes(), cold.memory()])
+    [shard.cold().map_or(0, Cold::len), shard.cold().map_or(0, Cold::data_bytes), shard.overhead()]
 }

@@ -114,7 +114,7 @@ impl Drop for Pin {
 }
 
 /// A shard if it is live, and its tombstone if it is deleted.
-type Stored<'a> = (Option<&'a Shard>, Option<&'a Tombstone>);
+type Stored<'a> = (Option<&'a Shard>, Option<Tombstone>);
 
 impl Pins {
     /// Saves a shard before it loses entries or gains one without metadata, in a record of `changes` changes. The

@@ -4,6 +4,7 @@ use headwater_protocol::{PackedMeta, Seqno, ShardName};
 
 use super::ShardLog;
 use crate::map::hash_of;
+use crate::packed::Packed;
 use crate::{Removal, Shard};
 
 /// The removal of the entries of `shard` below `end`, if the change has metadata and fits.
@@ -22,7 +23,15 @@ impl ShardLog {
     /// Installs a checkpoint's removal, unless the shard has a later one.
     pub fn install_removal(&self, name: &ShardName, removal: Removal) {
         let hash = hash_of(name.as_str());
-        self.map(hash).write().set_removal(hash, name, removal);
+        let mut map = self.map(hash).write();
+        let is_packed = map.get(hash, name.as_str()).is_none() && {
+            let Packed { idle, deleted } = &mut *self.packed.write();
+            deleted.update(name.as_str(), None, Some(removal))
+                || idle.update(name.as_str(), None, Some(removal))
+        };
+        if !is_packed {
+            map.set_removal(hash, name, removal);
+        }
     }
 
     /// Sets the metadata of the last entry of `removal`, unless the shard has had a later one.
@@ -38,6 +47,13 @@ impl ShardLog {
     ) -> R {
         let hash = hash_of(name);
         let map = self.readable_map(hash);
-        read(map.get(hash, name), map.removal(hash, name))
+        if let Some(shard) = map.get(hash, name) {
+            return read(Some(shard), map.removal(hash, name));
+        }
+        let packed = self.packed.read();
+        let (idle, removal) = packed.idle.get(name).unzip();
+        let removal = removal.or_else(|| Some(packed.deleted.get(name)?.1));
+        drop(packed);
+        read(idle.as_ref(), removal.unwrap_or_else(|| map.removal(hash, name)))
     }
 }

@@ -1,13 +1,15 @@
 //! Reads of several shards at one LSN.
 
-use headwater_protocol::limits::{HEADS_BYTES_MAX, SHARDS_NAMES_MAX};
+use headwater_protocol::limits::SHARDS_NAMES_MAX;
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, PackedMeta, Served, ShardInfo, ShardName};
 use parking_lot::RwLockReadGuard;
 
 use super::ShardLog;
+use crate::Shard;
 use crate::map::hash_of;
 use crate::names::Names;
+use crate::query::check_heads_bytes;
 
 /// The state between two records.
 ///
@@ -39,31 +41,26 @@ impl Snapshot<'_> {
         limit: u32,
         with_deleted: bool,
     ) -> (Vec<ShardName>, bool) {
-        self.names.page(prefix, after, limit, with_deleted)
+        self.names.page(&self.log.packed.read(), prefix, after, limit, with_deleted)
     }
 
-    /// The states of `shards`. Fails if their data exceeds the limit of one read.
+    /// The states of `shards`. Fails if their data exceeds the limit of one read. An idle shard has no data.
     pub fn heads(&self, shards: &[ShardName], with_data: bool) -> Result<Vec<Option<ShardInfo>>, Error> {
         let mut bytes = 0;
-        let mut wants_data = |size: usize| {
-            bytes += size;
+        let mut wants_data = |shard: &Shard, size: usize| {
+            if with_data {
+                self.log.note_read(shard, self.lsn());
+                bytes += size;
+            }
             with_data
         };
-        let shards = shards.iter().map(|shard| self.info(shard, &mut wants_data)).collect();
-        if with_data && bytes > HEADS_BYTES_MAX {
-            let why = format!(
-                "the heads have {bytes} bytes, but the limit is {HEADS_BYTES_MAX}; read fewer shards"
-            );
-            return Err(Error::InvalidArgument(why));
-        }
-        Ok(shards)
+        let shards = shards.iter().map(|shard| self.describe(shard, &mut wants_data)).collect();
+        check_heads_bytes(bytes).map(|()| shards)
     }
 
     /// The metadata of a shard's head.
     pub fn head_meta(&self, name: &ShardName) -> PackedMeta {
-        let hash = hash_of(name.as_str());
-        let map = self.log.map(hash).read();
-        map.get(hash, name.as_str()).map_or(PackedMeta::NONE, |shard| shard.meta(shard.bounds().head))
+        self.read(name, |shard| shard.meta(shard.head())).unwrap_or_default()
     }
 
     /// Like [`Snapshot::names`], with each shard's state but no data.
@@ -78,17 +75,31 @@ impl Snapshot<'_> {
     }
 
     /// A shard's state or tombstone; none if it was never written. It includes the head's data if
-    /// `wants_data` accepts its size.
+    /// that is in memory and `wants_data` accepts its size.
     pub fn info(&self, name: &ShardName, wants_data: impl FnOnce(usize) -> bool) -> Option<ShardInfo> {
+        self.describe(name, |_, size| wants_data(size))
+    }
+
+    fn describe(
+        &self,
+        name: &ShardName,
+        wants_data: impl FnOnce(&Shard, usize) -> bool,
+    ) -> Option<ShardInfo> {
+        let live = self.read(name, |shard| {
+            let bounds = shard.bounds();
+            let mut info =
+                ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.data_bytes());
+            info.head_data = shard.resident_head().filter(|data| wants_data(shard, data.len())).cloned();
+            info
+        });
+        live.or_else(|| {
+            let tombstone = self.log.packed_tombstone(name.as_str())?;
+            Some(ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn))
+        })
+    }
+
+    fn read<R>(&self, name: &ShardName, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name.as_str());
-        let map = self.log.map(hash).read();
-        let Some(shard) = map.get(hash, name.as_str()) else {
-            let tombstone = self.names.deleted.get(name)?;
-            return Some(ShardInfo::tombstone(name.clone(), tombstone.head, tombstone.lsn));
-        };
-        let bounds = shard.bounds();
-        let mut info = ShardInfo::new(name.clone(), bounds.lo, bounds.head, bounds.lsn, shard.data_bytes());
-        info.head_data = wants_data(shard.head_data().len()).then(|| shard.head_data().clone());
-        Some(info)
+        self.log.read_in(&self.log.map(hash).read(), hash, name.as_str(), read)
     }
 }

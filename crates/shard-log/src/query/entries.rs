@@ -7,7 +7,7 @@ use super::range::{Progress, Range, Scanned, Start};
 use super::{Query, Scope};
 use crate::{Bounds, Scan, Shard, ShardLog};
 
-/// A shard's head, and its metadata if that is requested.
+/// A shard's head, and its metadata if that is requested. For an idle shard, it returns a plan instead.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct HeadQuery<'a> {
@@ -22,10 +22,17 @@ impl HeadQuery<'_> {
     pub fn new(shard: &ShardName, with_meta: bool) -> HeadQuery<'_> {
         HeadQuery { shard, with_meta }
     }
+
+    #[cold]
+    fn plan(&self, shard: &Shard, reflects: Reflects) -> Box<PlannedScan> {
+        let range = Range::new(Start::Head, 1, 0, self.with_meta);
+        let progress = range.begin(shard, 1);
+        Box::new(PlannedScan { shard: self.shard.clone(), range, progress, reflects, is_head: true })
+    }
 }
 
 impl Query for HeadQuery<'_> {
-    type Output = (Option<Entry>, PackedMeta, Reflects);
+    type Output = Result<(Option<Entry>, PackedMeta, Reflects), Box<PlannedScan>>;
 
     #[inline]
     fn scope(&self) -> Scope<'_> {
@@ -34,15 +41,16 @@ impl Query for HeadQuery<'_> {
 
     #[inline]
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>) {
-        let mut meta = PackedMeta::NONE;
-        let head = log.read(self.shard.as_str(), |shard| {
-            if self.with_meta {
-                meta = shard.meta(shard.bounds().head);
-            }
-            (shard.head_entry(), shard.bounds())
-        });
-        let (entry, bounds) = head.unzip();
-        ((entry, meta, log.reflects(bounds, position, served)), bounds)
+        let read = |shard: &Shard| {
+            let bounds = Some(shard.bounds());
+            let reflects = log.reflects(bounds, position, served);
+            let Some(data) = shard.resident_head() else { return (Err(self.plan(shard, reflects)), bounds) };
+            log.note_read(shard, position);
+            let meta = if self.with_meta { shard.meta(shard.head()) } else { PackedMeta::NONE };
+            (Ok((Some(Entry { seqno: shard.head(), data: data.clone() }), meta, reflects)), bounds)
+        };
+        log.read(self.shard.as_str(), read)
+            .unwrap_or_else(|| (Ok((None, PackedMeta::NONE, log.reflects(None, position, served))), None))
     }
 }
 
@@ -75,7 +83,13 @@ impl RangeQuery<'_> {
         }
         match range.begin(shard, usize::MAX) {
             progress if progress.is_complete => Ok(range.finish(Some(progress), reflects)),
-            progress => Err(Box::new(PlannedScan { shard: self.shard.clone(), range, progress, reflects })),
+            progress => Err(Box::new(PlannedScan {
+                shard: self.shard.clone(),
+                range,
+                progress,
+                reflects,
+                is_head: false,
+            })),
         }
     }
 }
@@ -94,6 +108,7 @@ impl Query for RangeQuery<'_> {
     #[inline]
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>) {
         let read = |shard: &Shard| {
+            log.note_read(shard, position);
             let bounds = Some(shard.bounds());
             (self.read(shard, log.reflects(bounds, position, served)), bounds)
         };
@@ -114,6 +129,8 @@ pub struct PlannedScan {
     pub progress: Progress,
     /// The state that the result reflects.
     pub reflects: Reflects,
+    /// Whether it is a tail that stands for a read of the head.
+    pub is_head: bool,
 }
 
 impl PlannedScan {

@@ -1,13 +1,13 @@
 //! The queries of several shards.
 
-use headwater_protocol::limits::SHARDS_NAMES_MAX;
+use headwater_protocol::limits::{HEADS_BYTES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Error, Lsn, PackedMeta, Served, ShardInfo, ShardName};
 
 use super::{Query, Scope};
 use crate::{Bounds, ShardLog};
 
-/// The states of some shards at one LSN, and their heads' metadata if that is requested.
+/// The states of some shards at one LSN, and their heads' metadata if that is requested or [needed](HeadsQuery::lacks_data).
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct HeadsQuery<'a> {
@@ -23,6 +23,21 @@ impl HeadsQuery<'_> {
     pub fn new(shards: &[ShardName], with_data: bool, with_meta: bool) -> HeadsQuery<'_> {
         HeadsQuery { shards, with_data, with_meta }
     }
+
+    /// Whether its result has idle shards, whose heads have yet to be read.
+    pub fn lacks_data(&self, shards: &[Option<ShardInfo>]) -> bool {
+        self.with_data && shards.iter().flatten().any(|shard| !shard.deleted && shard.head_data.is_none())
+    }
+}
+
+/// Fails if heads with this much data exceed the limit of one read.
+pub fn check_heads_bytes(bytes: usize) -> Result<(), Error> {
+    if bytes <= HEADS_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::InvalidArgument(format!(
+        "the heads have {bytes} bytes, but the limit is {HEADS_BYTES_MAX}; read fewer shards"
+    )))
 }
 
 impl Query for HeadsQuery<'_> {
@@ -35,8 +50,9 @@ impl Query for HeadsQuery<'_> {
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>) {
         let snapshot = log.snapshot();
         let metas = self.shards.iter().map(|shard| snapshot.head_meta(shard));
-        let metas = if self.with_meta { metas.collect() } else { Vec::new() };
         let shards = snapshot.heads(self.shards, self.with_data);
+        let needs_meta = self.with_meta || shards.as_ref().is_ok_and(|shards| self.lacks_data(shards));
+        let metas = if needs_meta { metas.collect() } else { Vec::new() };
         (shards.map(|shards| (shards, metas, snapshot.reflects(position, served))), None)
     }
 }

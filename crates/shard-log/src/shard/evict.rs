@@ -28,7 +28,13 @@ impl Shard {
         self.cold().filter(|cold| from.get() < cold.seqnos().end)
     }
 
-    /// The lowest seqno in memory.
+    /// The lowest seqno whose [metadata](Shard::meta) is in memory.
+    #[inline]
+    pub fn first_with_meta(&self) -> Seqno {
+        self.first_resident().min(self.head)
+    }
+
+    /// The lowest seqno in memory. For an idle shard, that is the one after its head.
     pub fn first_resident(&self) -> Seqno {
         self.seqno(0)
     }
@@ -38,15 +44,18 @@ impl Shard {
         self.size().data_bytes.saturating_add(self.cold().map_or(0, Cold::data_bytes))
     }
 
-    /// The size of its data without the head.
+    /// The size of its data without a resident head.
     pub fn bytes_below_head(&self) -> u64 {
         self.data_bytes() - self.newest.len() as u64
     }
 
     /// The seqnos of the resident entries that belong in a layer of `range`.
     pub fn resident_in(&self, range: &Range<Lsn>) -> Range<u64> {
-        let after =
-            |lsn| self.first() + self.evictable(lsn) as u64 + u64::from(self.newest_meta.lsn() <= lsn);
+        let after = |lsn| {
+            self.first()
+                + self.evictable(lsn) as u64
+                + u64::from(self.newest_meta.lsn() <= lsn && !self.is_idle())
+        };
         (if range.start == Lsn::ZERO { self.first() } else { after(range.start) })..after(range.end)
     }
 

@@ -17,7 +17,7 @@ fn filled(n: u64) -> Shard {
 
 #[test]
 fn stays_small() {
-    assert!(size_of::<Shard>() <= 80);
+    assert!(size_of::<Shard>() <= 88);
     let mut one = filled(2);
     one.truncate(seqno(1), LSN).unwrap();
     let loaded = Shard::of(Seqno::ZERO, Lsn::ZERO, VecDeque::from([Bytes::new()]), VecDeque::new());

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use headwater_node::Reply;
 use headwater_protocol::receipt::producer::ProducerAppend;
-use headwater_protocol::{Error, Lsn, Seqno};
+use headwater_protocol::{Entry, Error, Lsn, Seqno};
+use headwater_shard_log::Shard;
 
 use super::quota::commit_memory;
 use super::{Basis, Decided, Tentative, Writer};
@@ -51,10 +52,13 @@ impl Writer {
         if head >= append.sequence {
             return Some(Decided::repeated(Reply::Mismatch { head: Some(head), lsn }, lsn));
         }
-        let error = match self.log.head(append.producer.as_str()) {
-            Some((entry, _)) if entry.seqno == head => {
-                Error::InvalidArgument(append.check_follows(&entry).err()?)
-            }
+        // H1: a receipt is never evicted while it is the head, so an idle shard has other data.
+        let read = |shard: &Shard| Entry {
+            seqno: shard.bounds().head,
+            data: shard.resident_head().cloned().unwrap_or_default(),
+        };
+        let error = match self.log.read(append.producer.as_str(), read) {
+            Some(entry) if entry.seqno == head => Error::InvalidArgument(append.check_follows(&entry).err()?),
             _ => {
                 Error::Overloaded("the producer's previous append was in flight; nothing was written".into())
             }

@@ -116,7 +116,9 @@ impl State {
         let added = match write {
             Write::One(Change::Truncate { .. }, _) | Write::Format(_) => return Ok(0),
             Write::One(Change::Append { shard, seqno, data }, lo) => {
-                self.entry_overhead() + data.len() as u64 + if lo == seqno { shard_memory(shard) } else { 0 }
+                // An idle shard grows about as much as a new one.
+                let may_be_new = lo == seqno || writer.log.idle_shards() > 0;
+                self.entry_overhead() + data.len() as u64 + if may_be_new { shard_memory(shard) } else { 0 }
             }
             // Counting every shard as new saves the lookups.
             Write::Commit(steps) => {
@@ -158,8 +160,10 @@ impl State {
             Write::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 let shards: HashSet<_> = adding.map(|step| &step.shard).collect();
-                let new =
-                    shards.into_iter().filter(|shard| self.interval(log, shard).is_none_or(|s| s.deleted));
+                let new = shards.into_iter().filter(|shard| {
+                    self.interval(log, shard).is_none_or(|s| s.deleted)
+                        || log.read(shard.as_str(), Shard::is_idle) == Some(true)
+                });
                 let added = added_entries(steps, self.entry_overhead()) + new.map(shard_memory).sum::<u64>();
                 Demand::new(added, freed(steps, self.entry_overhead(), log, added))
             }

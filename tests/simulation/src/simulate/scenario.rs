@@ -7,6 +7,7 @@ mod damage;
 mod eviction;
 mod faults;
 mod format_upgrade;
+mod idle;
 mod liveness;
 mod read_leases;
 mod retention;
@@ -83,6 +84,8 @@ pub(crate) struct Outcome {
     pub(crate) write_pause_ms: BTreeMap<String, u64>,
     /// A lower bound on the bytes that nodes read from history files.
     pub(crate) cold_bytes: u64,
+    /// The idle shards of all nodes at the end.
+    pub(crate) idle_shards: u64,
     /// The bytes of offloaded history files that the nodes read for one final scan each.
     pub(crate) archive_read_bytes: u64,
     /// The entries that retention removed while faults were being injected.
@@ -183,6 +186,7 @@ impl Cluster {
             embedded_reads: BTreeMap::new(),
             write_pause_ms: BTreeMap::new(),
             cold_bytes: 0,
+            idle_shards: 0,
             archive_read_bytes: 0,
             retention_removed: 0,
             promotions: 0,
@@ -272,6 +276,8 @@ impl Cluster {
         self.start_application(&mut load).await?;
         let mut upgrade = self.start_format_upgrade();
         let retention = self.has_retention.then(|| retention::Workload::start(self.client()));
+        let idle =
+            if self.has_idle_shards() { Some(self.start_idle_shards(self.client()).await?) } else { None };
         let lived = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
@@ -283,6 +289,9 @@ impl Cluster {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
         self.heal_until_stable().await?;
+        if let Some(workload) = idle {
+            workload.finish().await?;
+        }
         let retained = match retention {
             Some(workload) => workload.finish().await?,
             None => retention::Model::default(),
@@ -389,6 +398,8 @@ impl Cluster {
         }
         if self.has_quota() {
             set("memory-quota", MEMORY_QUOTA.into());
+        } else if self.has_idle_shards() {
+            set("memory-quota", idle::MEMORY_QUOTA.into());
         }
         if self.outcome.seed >= application::FIRST_SEED {
             set("embedded-read-leases", "on".into());

@@ -10,7 +10,7 @@ use headwater_tests::cluster::eventually;
 use super::*;
 
 /// Appends entry `number`, without retries.
-async fn append(rw: &Connection, shard: &str, number: u64) -> Result<(), Error> {
+pub(super) async fn append(rw: &Connection, shard: &str, number: u64) -> Result<(), Error> {
     match rw
         .compare_and_set(&name(shard), number.checked_sub(1).map(seqno), data(shard, number), PATIENCE)
         .await
@@ -135,8 +135,8 @@ async fn h6_an_ro_that_cannot_write_history_pauses_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h1_heads_stay_in_memory_and_can_exhaust_the_quota() {
-    let cluster = Cluster::start(&TINY, &[]).await;
+async fn in_log_format_3_heads_stay_in_memory_and_can_exhaust_the_quota() {
+    let cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
     fill(&cluster, 0..100).await;
     let (rw, mut shards) = (direct(&cluster.rw).await, 0);
     let error = loop {

@@ -2,6 +2,7 @@
 
 mod costs;
 mod feed;
+mod idle;
 mod offload;
 mod retention;
 
@@ -40,6 +41,20 @@ impl Node {
         let (log, position) = (Arc::new(ShardLog::with_store(store.clone())), applied.clone());
         let progress = move || Some(Lsn::new(position.load(SeqCst))).map(|lsn| Progress::new(lsn, lsn, lsn));
         Node { worker: Worker::with_store(&log, &store, progress), dir, log, store, applied }
+    }
+
+    /// Evicts every head that the layers have, and returns their number.
+    fn evict_heads(&self) -> u64 {
+        self.log.record(self.log.features().meta_since.unwrap(), None).start_format(4);
+        self.store.evict_heads(&self.log, u64::MAX)
+    }
+
+    /// Reads a head as a session does.
+    fn read_head(&self, shard: &str) {
+        if let Some((head, _)) = self.log.head(shard) {
+            let meta = self.log.snapshot().head_meta(&name(shard));
+            self.log.restore_head(&name(shard), &head, meta);
+        }
     }
 
     fn apply(&self, steps: &[Step], numbers: std::ops::Range<usize>) {
@@ -225,19 +240,21 @@ fn h2_a_shard_that_is_evicted_while_a_checkpoint_copies_it_loses_nothing() {
     };
     let (steps, model) = (Vec::from_iter((0..600).map(entry)), ShardLog::new());
     replay(&model, &steps, 0..600);
-    // Up to the middle of what the checkpoint copies, and beyond its head.
-    for end in [400, 590] {
+    // Up to the middle of what the checkpoint copies, beyond its head, and all of it.
+    for end in [400, 590, 599] {
         let source = Node::new();
         source.apply(&steps, 0..600);
         source.worker.evict_to(lsn(end)).unwrap();
         let node = Node::open(source.dir);
         node.apply(&steps, 0..500);
         node.log.evict(lsn(30));
+        assert_eq!(node.evict_heads(), 0);
         let first_block = Once::new();
         let evict = |_| {
             first_block.call_once(|| {
                 node.apply(&steps, 500..600);
                 node.log.evict(lsn(end));
+                assert_eq!(node.evict_heads(), u64::from(end == 599));
             });
         };
         let (dir, stop) = (node.dir.path(), AtomicBool::new(false));

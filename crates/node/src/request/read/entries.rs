@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Entry, Error, PackedMeta, Seqno, ShardName};
-use headwater_shard_log::query::{PlannedScan, Progress, Range, Start};
+use headwater_shard_log::query::{PlannedScan, Progress, Range, Scanned, Start};
 use headwater_shard_log::{AsyncLog, Bounds, Shard};
 
 use super::cold::{TIMED_OUT, read_cold};
@@ -46,15 +46,21 @@ pub(super) async fn read_planned(
         read.in_slices(&mut scan.progress, Some(deadline)).await
     };
     if !before(deadline, scan.reflects, read).await? {
-        return Err(Error::ReplicaBehind {
-            applied: scan.reflects.lsn,
-            why: "the shard was truncated during the scan".into(),
-        });
+        return Err(overtaken(scan.reflects));
     }
-    Ok(Reply::scanned(scan.finish()))
+    if !scan.is_head {
+        return Ok(Reply::scanned(scan.finish()));
+    }
+    let Scanned { mut entries, metas, reflects, .. } = scan.finish();
+    Ok(Reply::Head { entry: entries.pop(), reflects }.with_meta(metas))
 }
 
-async fn before<T>(
+/// The error of a planned read whose entries have since been removed, and compacted away.
+pub(super) fn overtaken(reflects: Reflects) -> Error {
+    Error::ReplicaBehind { applied: reflects.lsn, why: "the shard was truncated during the scan".into() }
+}
+
+pub(super) async fn before<T>(
     deadline: Instant,
     reflects: Reflects,
     read: impl Future<Output = Result<T, Error>>,
@@ -75,7 +81,10 @@ impl SlicedRead<'_> {
     /// The log must contain every record of the shard up to `barrier`.
     pub(super) async fn read(&self, barrier: Reflects, deadline: Instant) -> Result<Reply, Error> {
         let SlicedRead { log, account, shard, range } = self;
-        let mut progress = log.view(*shard).await.read(|shard| range.begin(shard, SLICE_ENTRIES));
+        let mut progress = log.view(*shard).await.read(|shard| {
+            log.note_read(shard, barrier.lsn);
+            range.begin(shard, SLICE_ENTRIES)
+        });
         if progress.take_if(|progress| !progress.is_complete && progress.cold.is_none()).is_some() {
             // Pipelined reads would otherwise all hold their entries at the same time.
             let _exclusive = account.exclusive().await;
@@ -130,10 +139,14 @@ impl SlicedRead<'_> {
             pace().await;
             let is_intact = if let Some(cold) = &progress.cold {
                 let read = range.plan(shard, progress, cold);
-                range.add_cold(
-                    progress,
-                    Box::pin(read_cold(log, read, account, progress.bounds.lsn, false)).await?,
-                )
+                let entries = Box::pin(read_cold(log, read, account, progress.bounds.lsn, false)).await?;
+                // H11: a scan restores no head, or an export would displace all that are in use.
+                if let (Start::Head, [], [(head, meta), ..]) =
+                    (range.start, &progress.entries[..], &entries[..])
+                {
+                    log.restore_head(shard, head, *meta);
+                }
+                range.add_cold(progress, entries)
             } else {
                 log.view(*shard).await.read(|shard| range.advance(progress, shard, SLICE_ENTRIES))
                     == Some(true)

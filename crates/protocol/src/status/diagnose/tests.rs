@@ -49,6 +49,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/health/disk_wait_ms": 5001 }), &[DiskStalled]),
         ("rw", json!({ "/memory": null }), &[]),
         ("ro", json!({ "/memory/used_bytes": 91 }), &[MemoryLow]),
+        ("ro", json!({ "/memory/used_bytes": 99, "/history/evictable_head_bytes": 9 }), &[]),
         ("rw", json!({ "/memory/used_bytes": 99, "/memory/exhausted": true }), &[MemoryFull]),
         ("ro", json!({ "/memory/exhausted": true, "/upstream/connected": false }), &[ReplicaTooSmall]),
         ("ro", json!({ "/history": null }), &[]),

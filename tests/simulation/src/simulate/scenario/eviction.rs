@@ -23,6 +23,7 @@ impl Cluster {
                 return Err(format!("{} has corrupt history files: {history:?}", node.address()));
             }
             self.outcome.cold_bytes += history.read_bytes;
+            self.outcome.idle_shards += history.idle_shards;
         }
         Ok(())
     }

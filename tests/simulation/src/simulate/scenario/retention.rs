@@ -220,7 +220,9 @@ impl Shard {
     }
 }
 
-async fn retry<T, F: Future<Output = Result<T, ClientError>>>(request: impl Fn() -> F) -> Result<T, String> {
+pub(super) async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
+    request: impl Fn() -> F,
+) -> Result<T, String> {
     loop {
         match request().await {
             Ok(response) => return Ok(response),

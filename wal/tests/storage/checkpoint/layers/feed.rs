@@ -87,7 +87,7 @@ fn expected(part: &[(FeedChange, bool)]) -> (Vec<FeedChange>, Vec<(ShardName, Se
     )
 }
 
-fn assert_exact(log: &Arc<ShardLog>, steps: &[Step]) {
+pub(super) fn assert_exact(log: &Arc<ShardLog>, steps: &[Step]) {
     let all = model(steps);
     for memory_max in [1, 5000, 1 << 20] {
         assert_eq!(read(log, Cursor::default(), memory_max), (expected(&all).0, vec![]));
@@ -137,7 +137,7 @@ fn o3_changes_and_gaps_are_exact_in_memory_on_disk_and_after_compaction_and_a_re
 #[test]
 fn o1_writes_eviction_and_compaction_within_a_read_cause_no_repeat_and_no_silent_loss() {
     let mut gap_count = 0;
-    for seed in 0..24 {
+    for (seed, has_idle) in (0..36).map(|run| (run % 24, run >= 24)) {
         let (steps, node, mut random) =
             (workload(seed, 500, 50).0, Node::new(), fastrand::Rng::with_seed(seed));
         let (mut applied, mut reader, mut read) =
@@ -148,6 +148,8 @@ fn o1_writes_eviction_and_compaction_within_a_read_cause_no_repeat_and_no_silent
             match random.u8(..40) {
                 0..3 => _ = node.worker.evict_to(lsn(applied - 1)).unwrap(),
                 3 => _ = node.worker.compact().unwrap(),
+                4..20 if has_idle => _ = node.evict_heads(),
+                shard @ 20..26 if has_idle => node.read_head(&(shard - 20).to_string()),
                 _ => {}
             }
             let end = steps.len().min(applied + random.usize(..2 + seed as usize));

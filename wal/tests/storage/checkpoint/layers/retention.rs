@@ -63,12 +63,16 @@ fn fill_dated(node: &Node, entries: impl IntoIterator<Item = (String, u64)>) -> 
 #[test]
 fn t2_exactly_the_entries_beyond_a_limit_are_removed() {
     let (mut cold_cuts, mut spared) = (0, 0);
-    for seed in 0..24 {
+    for seed in 0..32 {
         let (mut random, mut node, mut next) = (fastrand::Rng::with_seed(seed), Node::new(), 600);
         let (steps, model) = workload(seed, next, 150);
         node.apply(&steps, 0..next);
         for end in (30..random.usize(..900).min(next)).step_by(random.usize(40..150)) {
             node.worker.evict_to(lsn(end)).unwrap();
+        }
+        if seed >= 24 {
+            node.worker.evict_to(lsn(next - 1)).unwrap();
+            assert_eq!(node.evict_heads(), model.len() as u64);
         }
         for left in (1..=30).rev() {
             let (mut policy, undated) = (policy(), random.u64(20..100));

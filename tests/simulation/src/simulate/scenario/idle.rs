@@ -1,0 +1,94 @@
+//! Seeds with more shards than have room for their heads (H11), and a client that compares them with a model.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use headwater_client::{Client, Commit, Consistency, Entry, Seqno, ShardName};
+use headwater_harness::history::UNRECORDED;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::retention::retry;
+use super::{Cluster, PATIENCE};
+
+/// Lower seeds run as they do without this workload.
+const FIRST_SEED: u64 = 7000;
+pub(super) const MEMORY_QUOTA: &str = "512KiB";
+/// Their heads take more than the quota.
+const SHARDS: usize = 120;
+const ENTRY_BYTES: usize = 6000;
+const PACE: Duration = Duration::from_millis(100);
+
+/// The running client.
+pub(super) struct Workload {
+    stop: oneshot::Receiver<()>,
+    task: JoinSet<Result<(), String>>,
+}
+
+impl Cluster {
+    /// Like retention, the client does not pause for an accident that loses `local` writes.
+    pub(super) fn has_idle_shards(&self) -> bool {
+        self.outcome.seed >= FIRST_SEED && self.has_retention && !self.starts_in_older_format()
+    }
+
+    /// Creates the shards, and starts the client.
+    pub(super) async fn start_idle_shards(&self, client: Client) -> Result<Workload, String> {
+        let (mut chance, mut heads) = (Rng::with_seed(self.outcome.seed), [0; SHARDS]);
+        for shard in 0..SHARDS {
+            append(&client, shard, 0).await?;
+        }
+        let ((running, stop), mut task) = (oneshot::channel(), JoinSet::new());
+        task.spawn(async move {
+            while !running.is_closed() {
+                let [written, read] = [(); 2].map(|()| chance.usize(..SHARDS));
+                heads[written] += 1;
+                append(&client, written, heads[written]).await?;
+                check(&client, read, heads[read]).await?;
+                sleep(PACE).await;
+            }
+            for (shard, head) in heads.into_iter().enumerate() {
+                check(&client, shard, head).await?;
+            }
+            Ok(())
+        });
+        Ok(Workload { stop, task })
+    }
+}
+
+impl Workload {
+    /// Stops writing, and checks every head. The cluster must be healthy.
+    pub(super) async fn finish(mut self) -> Result<(), String> {
+        drop(self.stop);
+        let ended = timeout(2 * PATIENCE, self.task.join_next()).await;
+        let ended = ended.map_err(|_| "idle shards: a request keeps failing")?.expect("there is a task");
+        ended.expect("the client does not panic").map_err(|why| format!("idle shards: {why}"))
+    }
+}
+
+/// After a conflict, an earlier attempt must have committed. A later check verifies that.
+async fn append(client: &Client, shard: usize, number: u64) -> Result<(), String> {
+    let (name, Entry { seqno, data }) = (name(shard), entry(shard, number));
+    let previous = number.checked_sub(1).and_then(|number| Seqno::new(number).ok());
+    let commit = Commit::new().if_head(&name, previous).append(&name, data);
+    let commit = if shard.is_multiple_of(2) { commit.truncate(&name, seqno) } else { commit };
+    retry(|| client.commit(&commit)).await.map(drop)
+}
+
+async fn check(client: &Client, shard: usize, head: u64) -> Result<(), String> {
+    let name = name(shard);
+    let found = retry(|| client.head(&name, Consistency::Strong)).await?.entry;
+    (found == Some(entry(shard, head)))
+        .then_some(())
+        .ok_or(format!("the head of {name} is not its entry {head}"))
+}
+
+/// Retention exempts it.
+fn name(shard: usize) -> ShardName {
+    ShardName::new(&format!("{UNRECORDED}exempt/{shard}")).expect("the name is valid")
+}
+
+fn entry(shard: usize, number: u64) -> Entry {
+    let data = [shard as u8, number as u8].repeat(ENTRY_BYTES / 2).into();
+    Entry { seqno: Seqno::new(number).expect("it is small"), data }
+}
