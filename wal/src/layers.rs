@@ -301,6 +301,6 @@ impl ColdStore for LayerStore {
     }
 
     fn may_restore_head(&self, used: u64) -> bool {
-        self.limits.may_restore_head(used)
+        self.limits.may_restore_head(used) && self.pressure.error.lock().is_none()
     }
 }

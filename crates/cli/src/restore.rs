@@ -152,6 +152,7 @@ fn describe_losses(Salvaged { lost_ranges, lost_entries, endangered_heads, .. }:
     }
     if !lost_ranges.is_empty() {
         text += "Reads of these entries fail, and nodes report history-corrupt, until you truncate them.\n";
+        text += "If they include a head, delete its shard, or append to it before the truncate.\n";
     }
     if !endangered_heads.is_empty() {
         let shards = units::of(endangered_heads.len() as u64, "shard", "shards");

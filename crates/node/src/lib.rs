@@ -63,7 +63,7 @@ pub use request::lookup::{Found, Lookup, LookupQuery};
 pub use request::operation::{Identified, Operation, Read, Write};
 pub use request::prefix::Prefix;
 pub use request::prefix_watch::stream_changes;
-pub use request::read::{ReadSource, barrier};
+pub use request::read::{ReadSource, barrier, read_pinned};
 pub use request::reply::Reply;
 pub use request::service::{Service, WriteTarget};
 pub use request::watch::stream_entries;

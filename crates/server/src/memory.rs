@@ -24,7 +24,7 @@ pub(crate) fn budget(config: &Config, limits: &Limits) -> Memory {
 /// When the node evicts entries and offloads files.
 pub(crate) fn eviction(config: &Config, memory: &Memory) -> layers::Limits {
     let limits = match config.evict_above {
-        Quota::Off => layers::Limits::default(),
+        Quota::Off => layers::Limits::without_eviction(memory.plan().quota),
         Quota::Bytes(bytes) => layers::Limits::new(memory.plan().quota, Some(bytes)),
         _ => layers::Limits::new(memory.plan().quota, None),
     };

@@ -205,18 +205,27 @@ impl Worker {
         !layer.is_offloaded() || (self.store.rewrites_archive() && is_older())
     }
 
-    fn survey(&self) -> Result<Survey, FileError> {
-        let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), BTreeMap::new());
-        let recounts_max = self.store.limits.tallies_max() as usize;
-        self.log.for_each_shard(|name, shard| {
-            if let Some(cold) = shard.cold().filter(|cold| !cold.is_exact() && recounts.len() < recounts_max)
-            {
-                recounts.insert(
-                    name.clone(),
-                    Recount { cold: cold.clone(), next: cold.seqnos().start, data_bytes: 0 },
-                );
+    /// A bounded number of the shards with inexact sizes. It starts where the previous survey ended, so that none starves.
+    fn recounts(&self) -> BTreeMap<ShardName, Recount> {
+        let (after, mut recounts) = (self.last_recount.lock().take(), BTreeMap::new());
+        let is_earlier = |name: &ShardName| Some(name) <= after.as_ref();
+        for name in
+            self.log.all_shards().skip_while(is_earlier).chain(self.log.all_shards().take_while(is_earlier))
+        {
+            let inexact =
+                self.log.read(name.as_str(), |shard| shard.cold().filter(|cold| !cold.is_exact()).cloned());
+            let Some(Some(cold)) = inexact else { continue };
+            recounts.insert(name.clone(), Recount { next: cold.seqnos().start, cold, data_bytes: 0 });
+            if recounts.len() as u64 == self.store.limits.tallies_max() {
+                *self.last_recount.lock() = Some(name);
+                break;
             }
-        });
+        }
+        recounts
+    }
+
+    fn survey(&self) -> Result<Survey, FileError> {
+        let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), self.recounts());
         let (end, mut done, mut skipped) = (self.store.end(), Lsn::ZERO, None);
         let (mut layers, mut usages, mut fragments) = (Vec::new(), Vec::new(), Vec::new());
         drop(working);
@@ -245,7 +254,7 @@ impl Worker {
             });
         }
         let _working = self.store.working.read();
-        let (is_partial, mut has_more) = (recounts.len() == recounts_max, false);
+        let (is_partial, mut has_more) = (self.last_recount.lock().is_some(), false);
         for (name, Recount { cold, next, data_bytes }) in recounts {
             if next == cold.seqnos().end && loads == self.log.loads() {
                 self.log.correct_size(&name, &cold, data_bytes);

@@ -43,10 +43,13 @@ impl LayerStore {
         }
     }
 
-    /// Tells whether the layer of an LSN is valid, if there is one. A head in a corrupt layer may have no other copy.
+    /// Tells whether the layer of an LSN can be read, if there is one. Otherwise its heads may have no other copy.
     fn validity(&self) -> impl Fn(Lsn) -> Option<bool> + use<> {
-        let layers = self.layers();
-        move |lsn| Some(!layers.get(layers.partition_point(|layer| layer.name.to < lsn))?.is_corrupt())
+        let (layers, has_archive) = (self.layers(), self.offloading.error.lock().is_none());
+        move |lsn| {
+            let layer = layers.get(layers.partition_point(|layer| layer.name.to < lsn))?;
+            Some(!layer.is_corrupt() && (has_archive || !layer.is_offloaded()))
+        }
     }
 }
 
@@ -122,12 +125,19 @@ impl Worker {
         let heads = policy::oldest_heads(&heads, pressure.excess_heads(limits, is_urgent && end.is_none()));
         let Some(end) = end.max(heads.map(|(_, end)| end)) else { return Ok(false) };
         let Some(progress) = (self.progress)() else { return Ok(false) };
-        let mut has_progressed = progress.applied >= first_end
-            && self.evict_to(self.fit(end.clamp(first_end, progress.applied), first_end)?)?;
-        if let Some((used_by, _)) = heads {
-            has_progressed |= self.store.evict_heads(&self.log, used_by) > 0;
+        let mut has_progressed = Ok(false);
+        if progress.applied >= first_end {
+            has_progressed = self
+                .fit(end.clamp(first_end, progress.applied), first_end)
+                .and_then(|end| self.evict_to(end));
+        }
+        // Even if no layer can be written, the heads in earlier ones can leave.
+        let has_evicted_heads =
+            heads.is_some_and(|(used_by, _)| self.store.evict_heads(&self.log, used_by) > 0);
+        if has_evicted_heads {
             self.census();
         }
+        let has_progressed = has_progressed? || has_evicted_heads;
         if end.max(first_end) > progress.applied {
             // Pause until replay has advanced by a batch, or each replayed record would get a layer of its own.
             let after_batch = progress.applied.get() + self.store.limits.batch_min();

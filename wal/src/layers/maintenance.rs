@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_protocol::Lsn;
+use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::ShardLog;
 use parking_lot::Mutex;
 use tracing::{error, warn};
@@ -45,6 +45,8 @@ pub struct Worker {
     pub(super) progress: Box<dyn Fn() -> Option<Progress> + Send + Sync>,
     /// The size of the clustered layer for which the disk had no room, or 0.
     pub(super) awaited_bytes: AtomicU64,
+    /// The last shard that the latest survey recounted, if it had no room for more.
+    pub(super) last_recount: Mutex<Option<ShardName>>,
     stop: AtomicBool,
 }
 
@@ -62,6 +64,7 @@ impl Worker {
             store: store.clone(),
             progress: Box::new(progress),
             awaited_bytes: AtomicU64::new(0),
+            last_recount: Mutex::default(),
             stop: AtomicBool::new(false),
         }
     }

@@ -21,6 +21,8 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 pub struct Limits {
     quota: u64,
     evict_above: Option<u64>,
+    /// The usage up to which heads that are read return to memory.
+    restore_below: u64,
     pub(super) offload_above: Option<u64>,
 }
 
@@ -33,7 +35,18 @@ impl Default for Limits {
 impl Limits {
     /// Keeps the state within `quota`, and the entries below the heads within `evict_above`.
     pub fn new(quota: u64, evict_above: Option<u64>) -> Limits {
-        Limits { quota, evict_above, offload_above: None }
+        let limits = Limits { quota, evict_above, restore_below: 0, offload_above: None };
+        // Reads leave the last of the quota to writes.
+        Limits { restore_below: quota.saturating_sub(limits.batch_min()), ..limits }
+    }
+
+    /// Evicts nothing. A checkpoint can still have idle shards, whose heads then take up to half of `quota` for good.
+    pub fn without_eviction(quota: u64) -> Limits {
+        Limits { restore_below: quota / 2, ..Limits::default() }
+    }
+
+    pub(super) fn evicts(self) -> bool {
+        self.quota < u64::MAX || self.evict_above.is_some()
     }
 
     /// Also keeps the layers on the disk within `offload_above`, as far as the archive has them.
@@ -86,9 +99,8 @@ impl Limits {
         kept > self.quota / 4
     }
 
-    /// Reads leave the last of the quota to writes.
     pub(super) fn may_restore_head(self, used: u64) -> bool {
-        used.saturating_add(self.batch_min()) <= self.quota
+        used <= self.restore_below
     }
 
     /// Whether recovery evicts heads at the usage `used`. It was `before` after the previous time.
@@ -189,6 +201,7 @@ mod tests {
             [(0, 96, false), (0, 97, false), (88, 31, false), (0, 33, true), (0, 40, true), (127, 1, true)];
         assert_eq!(cases.map(excess), [0, 33, 11, 0, 8, 0]);
         assert_eq!(Limits::default().excess_heads(1 << 50, 1 << 50, true), 0);
+        assert_eq!([50, 51].map(|used| Limits::without_eviction(100).may_restore_head(used)), [true, false]);
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl Pressure {
     }
 
     pub(super) fn relieve(&self, limits: Limits, used: u64) -> Relief {
-        if limits.offloading(None) == Limits::default()
+        if !limits.evicts()
             || (used < self.kept() + limits.batch_min() && self.excess_heads(limits, true) == 0)
         {
             return Relief::None;

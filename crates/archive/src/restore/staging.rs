@@ -16,6 +16,8 @@ use headwater_wal::{DataDir, FileError};
 const DIRECTORY: &str = "restore.tmp";
 /// The memory for entries below the heads.
 const EVICT_ABOVE: u64 = 32 << 20;
+/// Heads are evicted as on a node with this quota (H11). More idle shards, or an older log format, can exceed it.
+const QUOTA: u64 = 256 << 20;
 
 /// The LSN ranges without a layer, the seqnos that they lack, and their entries that only the checkpoint has.
 type Losses = (Vec<Range<Lsn>>, Vec<(ShardName, Range<u64>)>, Vec<(ShardName, Seqno)>);
@@ -38,7 +40,7 @@ impl Staging {
             removed => removed.map_err(FileError::of("delete", &path))?,
         }
         fs::create_dir(&path).map_err(FileError::of("create", &path))?;
-        let store = LayerStore::empty(&path, Limits::new(u64::MAX, Some(EVICT_ABOVE)));
+        let store = LayerStore::empty(&path, Limits::new(QUOTA, Some(EVICT_ABOVE)));
         let (state, applied) = (Arc::new(ShardLog::with_store(store.clone())), Arc::new(AtomicU64::new(0)));
         let position = applied.clone();
         let progress = move || {

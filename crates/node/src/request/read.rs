@@ -22,6 +22,7 @@ use crate::pace::unblock_detached;
 use crate::reserved::policies::Policies;
 use crate::{Found, Handled, Lookup, LookupQuery, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
+pub use cold::read_pinned;
 use entries::SlicedRead;
 use heads::PlannedHeads;
 

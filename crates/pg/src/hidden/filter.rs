@@ -9,7 +9,7 @@ use headwater_shard_log::Pin;
 
 use super::{COLUMNS, LSN};
 use crate::error::SqlError;
-use crate::node::{LogInstance, Node, seqno_of};
+use crate::node::{LogInstance, Node};
 use crate::scalar::{Arguments, Scalar};
 use crate::table::Shape;
 use crate::transaction::Group;
@@ -108,8 +108,7 @@ impl HiddenSelection {
         if let Some((below, end)) = below.zip(end) {
             return Ok((below < end).then(|| (below + 1, end)));
         }
-        let (_, head) =
-            pin.and_then(|pin| pin.entry(shard, seqno_of(first))).ok_or_else(SqlError::truncated)?;
+        let (_, head) = node.pinned_head(pin, shard, first).await?;
         Ok((from..=to).contains(&head.lsn().get().into()).then_some((first, first)))
     }
 }

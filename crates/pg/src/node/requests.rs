@@ -1,13 +1,13 @@
 //! Typed requests to the node.
 
 use headwater_node::reserved::CATALOG;
-use headwater_node::{Read, Reply, pace};
+use headwater_node::{Read, Reply, pace, read_pinned};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::{
     CommitMode, Consistency, Entry, Lsn, PackedMeta, Seqno, Served, ShardInfo, ShardName,
 };
-use headwater_shard_log::{Bounds, Earlier};
+use headwater_shard_log::{Bounds, Earlier, Pin};
 
 use super::{Node, Sender};
 use crate::error::SqlError;
@@ -113,6 +113,18 @@ impl Node {
             }
             other => unreachable!("unexpected response to a scan: {other:?}"),
         }
+    }
+
+    /// An entry that has been removed, if it was the head when `pin` was taken (R7).
+    pub(crate) async fn pinned_head(
+        &self,
+        pin: Option<&Pin>,
+        shard: &ShardName,
+        seqno: i64,
+    ) -> Result<(Entry, PackedMeta), SqlError> {
+        let read = read_pinned(pin.ok_or_else(SqlError::truncated)?, shard, seqno_of(seqno), &self.account);
+        // Boxed, so that it does not enlarge the future of every scan.
+        self.wait(Box::pin(read), false).await??.ok_or_else(SqlError::truncated)
     }
 
     /// Returns the shards' states, and the LSN at which the first [`STATES_MAX`] of them were read.

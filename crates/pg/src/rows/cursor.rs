@@ -11,7 +11,7 @@ use super::held::{Held, Item, Queue};
 use super::{SCAN_ROWS, Totals, read_ahead_bytes};
 use crate::error::SqlError;
 use crate::hidden::Input;
-use crate::node::{Node, number_of, seqno_of};
+use crate::node::{Node, number_of};
 use crate::table::{MARKER, Shape, Table};
 use crate::transaction::{Group, Transaction};
 
@@ -252,8 +252,7 @@ async fn scan(
         let (mut entries, mut metas, _) =
             node.scan(shard, from, count, bytes_max, with_meta, Consistency::Eventual).await?;
         if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
-            let head = pin.and_then(|pin| pin.entry(shard, seqno_of(from)));
-            return head.map(|(head, meta)| (vec![head], vec![meta])).ok_or_else(SqlError::truncated);
+            return node.pinned_head(pin, shard, from).await.map(|(head, meta)| (vec![head], vec![meta]));
         }
         if !descends {
             entries.reverse();

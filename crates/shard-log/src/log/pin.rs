@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use super::ShardLog;
 use crate::names::Tombstone;
 use crate::shard::{Earlier, Shard};
+use crate::{AsyncLog, ColdRead};
 
 /// The memory of one before-image, without its name and its head's data.
 const IMAGE_BYTES: usize = 256;
@@ -39,6 +40,8 @@ struct Image {
     state: Earlier,
     /// Only if its data is small.
     head: Option<(Entry, PackedMeta)>,
+    /// The head and its LSN, if it was evicted.
+    evicted_head: Option<(Seqno, Lsn)>,
 }
 
 struct Images {
@@ -96,6 +99,12 @@ impl Pin {
     /// The entry `seqno`, if it is the head of a saved state and its data is small.
     pub fn entry(&self, name: &ShardName, seqno: Seqno) -> Option<(Entry, PackedMeta)> {
         self.recorder.images.lock().shards.get(name)?.head.clone().filter(|(head, _)| head.seqno == seqno)
+    }
+
+    /// The read of the entry `seqno`, if it was the head of an idle shard. Its layer has it until compaction.
+    pub fn evicted_entry(&self, name: &ShardName, seqno: Seqno) -> Option<(AsyncLog, ColdRead)> {
+        let (head, lsn) = self.recorder.images.lock().shards.get(name)?.evicted_head?;
+        (head == seqno).then(|| (self.log.clone().into(), ColdRead::of_entry(name, head, lsn)))
     }
 }
 
@@ -160,7 +169,7 @@ impl Image {
             (None, None) => Earlier::Unwritten,
         };
         let (Some(shard), Earlier::Live(bounds)) = (stored.0, state) else {
-            return Some(Image { state, head: None });
+            return Some(Image { state, head: None, evicted_head: None });
         };
         let data = shard
             .entries_from(bounds.head)
@@ -168,7 +177,10 @@ impl Image {
             .filter(|data| data.len() <= HEAD_BYTES_MAX && bounds.head >= shard.first_resident());
         let head =
             data.map(|data| (Entry { seqno: bounds.head, data: data.clone() }, shard.meta(bounds.head)));
-        Some(Image { state, head })
+        let lsns = shard.cold_from(bounds.head).map(|cold| cold.lsn_of(bounds.head.get()));
+        let evicted_head =
+            lsns.filter(|lsns| lsns.start() == lsns.end()).map(|lsns| (bounds.head, *lsns.end()));
+        Some(Image { state, head, evicted_head })
     }
 }
 

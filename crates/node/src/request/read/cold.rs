@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use headwater_protocol::{Entry, Error, Lsn, PackedMeta};
-use headwater_shard_log::{AsyncLog, ColdRead, LargeEntry, not_loaded};
+use headwater_protocol::{Entry, Error, Lsn, PackedMeta, Seqno, ShardName};
+use headwater_shard_log::{AsyncLog, ColdRead, LargeEntry, Pin, not_loaded};
 
 use crate::memory::Account;
 
@@ -13,6 +13,19 @@ const SLICE_BYTES: Range<u64> = 4 << 10..512 << 10;
 /// The timeout of one slice. A watch has no deadline, and would otherwise stay on a node whose disk hangs.
 const SLICE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const TIMED_OUT: &str = "timed out reading its history files";
+
+/// The head that a pinned shard had, if that is `seqno` and has outlasted its removal. The caller has authorized the read.
+pub async fn read_pinned(
+    pin: &Pin,
+    shard: &ShardName,
+    seqno: Seqno,
+    account: &Account,
+) -> Result<Option<(Entry, PackedMeta)>, Error> {
+    match pin.evicted_entry(shard, seqno) {
+        Some((log, read)) => Ok(read_cold(&log, read, account, pin.lsn(), false).await?.pop()),
+        None => Ok(pin.entry(shard, seqno)),
+    }
+}
 
 /// Executes a slice of `read`. Returns no entries if the shard has meanwhile lost the first one.
 /// If memory is short, it waits for a stream, and otherwise fails.

@@ -22,7 +22,7 @@ pub(crate) struct PlannedHeads {
 }
 
 impl PlannedHeads {
-    /// Each head returns to memory as it is read, so a retry after a timeout gets further.
+    /// If there is room, each head returns to memory as it is read, so a retry after a timeout gets further.
     pub(super) async fn read(
         self,
         log: &AsyncLog,
@@ -37,8 +37,13 @@ impl PlannedHeads {
         let read = async {
             charge.raise_to(slots + bytes as u64)?;
             let _guard = account.cold_read_lock().await;
-            for (shard, meta) in shards.iter_mut().zip(&metas) {
-                let Some(ShardInfo { name, head, deleted: false, head_data: data @ None, .. }) = shard else {
+            // In the order of the files, so that neighbours share their pages.
+            let mut sorted = Vec::from_iter(
+                shards.iter_mut().zip(&metas).filter_map(|(shard, meta)| Some((shard.as_mut()?, meta))),
+            );
+            sorted.sort_unstable_by(|a, b| a.0.name.cmp(&b.0.name));
+            for (shard, meta) in sorted {
+                let ShardInfo { name, head, deleted: false, head_data: data @ None, .. } = shard else {
                     continue;
                 };
                 let read =
