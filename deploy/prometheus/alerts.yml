@@ -39,7 +39,7 @@ groups:
         annotations:
           problem: disk-full
           summary: '{{ $labels.instance }}: The disk is full'
-          description: Free disk space or file descriptors; the node resumes automatically.
+          description: Truncate or delete shards, or free disk space or file descriptors; the node resumes automatically.
           runbook: docs/runbooks.md#repair-a-disk
 
       - alert: HeadwaterDiskStalled
@@ -370,7 +370,7 @@ groups:
         annotations:
           problem: disk-low
           summary: '{{ $labels.instance }}: The disk is nearly full'
-          description: Free disk space; the next segment does not fit.
+          description: Add disk space, truncate or delete shards, or set a retention policy.
           runbook: docs/runbooks.md#repair-a-disk
 
       - alert: HeadwaterDiskSlow

@@ -80,8 +80,10 @@ impl Role for RoLog {
         // Copied, because sessions take this lock, and must not wait for the disk.
         let identity = self.state.identity.lock().clone();
         let Some((identity, dir)) = identity.zip(self.state.dir.as_ref()) else { return Ok(()) };
-        let retained =
-            self.keep_bytes.map(|keep| identity.history.back(self.state.positions.applied.get(), keep));
+        // W12: the log for a possible promotion must not keep this node from following the RW.
+        let keep_bytes =
+            self.keep_bytes.filter(|_| !dir.health().budget().is_some_and(|disk| disk.exhausted));
+        let retained = keep_bytes.map(|keep| identity.history.back(self.state.positions.applied.get(), keep));
         dir.delete_segments(identity.segment_bytes, retained.map_or(before, |retained| retained.min(before)))
     }
 }

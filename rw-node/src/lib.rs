@@ -183,11 +183,12 @@ pub fn run_epoch(
         return Ok((Ended::StoodDown, None));
     }
     let members = open_members(host, config, &wal, &committer)?;
+    let storage = Storage::of(&log);
+    storage.set_budget(host, &dir);
     let flusher = start_flusher(&wal, &committer)?;
     if let Some(format) = needs_format {
         host.control().block_on(initial_format::write(&committer, format));
     }
-    let storage = Storage::of(&log);
     let archiver = archive.clone().map(|archive| {
         let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
         Arc::new(archiver.with_layers(storage.layers().cloned().unwrap_or_default()))

@@ -55,15 +55,19 @@ impl Appender {
     fn end_for(&self, record: &Prepared) -> Lsn {
         // The format record may use the rest of the current segment even on a full disk, so that a cluster that is
         // bootstrapped there still gets its log format.
-        let end = if record.kind() == AnyKind::Format { self.reserved_end() } else { self.wal.usable_end() };
+        let end = match record.kind() {
+            AnyKind::Format => self.reserved_end(),
+            _ if record.is_removal => self.wal.removals_end(),
+            _ => self.wal.usable_end(),
+        };
         // Leaves space for the close record: a switchover announces the log's final LSN before it is appended.
         Lsn::new(end.get().saturating_sub(HEADER_BYTES as u64))
     }
 
-    /// The LSN limit for the format and close records: [`Wal::usable_end`], but at least the current segment's end.
+    /// The LSN limit for the format and close records: [`Wal::removals_end`], but at least the current segment's end.
     #[cold]
     fn reserved_end(&self) -> Lsn {
-        self.wal.usable_end().max(self.wal.layout.boundary(self.wal.appended()))
+        self.wal.removals_end().max(self.wal.layout.boundary(self.wal.appended()))
     }
 
     /// Checks that the log is open and that the record fits in the ring buffer and by `usable_end`. Returns its start.

@@ -57,6 +57,7 @@ use crate::reserve::{self, Reserve};
 use crate::segment::{
     BLOCK_BYTES, SEGMENT_EXTENSION, STATE_COPY, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
 };
+use crate::space::Space;
 use crate::{dir_watch, layers};
 
 const LOCK_FILE: &str = "lock";
@@ -75,7 +76,8 @@ pub struct DataDir {
     assumed_commit: Mutex<Option<CommitMode>>,
     /// Serializes access to the file `clock`, which has no copy and uses no spare.
     clock_file: Mutex<()>,
-    reserve: Reserve,
+    pub(crate) reserve: Reserve,
+    pub(crate) space: Space,
     health: DiskHealth,
     /// A checkpoint that starts at or after this LSN is due.
     pub(crate) checkpoint_request: Mutex<Lsn>,
@@ -121,6 +123,7 @@ impl DataDir {
             assumed_commit: Mutex::default(),
             clock_file: Mutex::new(()),
             reserve: Reserve::default(),
+            space: Space::default(),
             health: DiskHealth::default(),
             checkpoint_request: Mutex::default(),
             _lock: lock,

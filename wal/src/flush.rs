@@ -285,7 +285,7 @@ impl Wal {
     fn needs_space(&self) -> bool {
         let ring = self.ring.bytes();
         let ahead = ring.min(LONGEST_BATCH_BYTES) + ring + self.layout.segment_bytes;
-        self.space_end() < self.flushed().advance(ahead)
+        self.granted_end() < self.flushed().advance(ahead)
     }
 
     fn more_after_yielding(&self) -> bool {

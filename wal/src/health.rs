@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use headwater_protocol::status::HealthStatus;
+use headwater_protocol::status::{DiskStatus, HealthStatus};
 use parking_lot::Mutex;
 
 use crate::error::FileError;
@@ -75,6 +75,7 @@ pub struct DiskHealth {
     checkpoint_error: Mutex<Option<String>>,
     reserve_error: Mutex<Option<String>>,
     low_space: Mutex<Option<u64>>,
+    budget: Mutex<Option<DiskStatus>>,
     scrubbed_at: Mutex<Option<Instant>>,
     corruptions: Mutex<u64>,
 }
@@ -98,10 +99,20 @@ impl DiskHealth {
         health.disk_latency_ms = Some(writes.latency(Instant::now()).as_millis() as u64);
         drop(writes);
         health.disk_low_bytes = *self.low_space.lock();
+        health.disk = self.budget();
         health.reserve_error.clone_from(&self.reserve_error.lock());
         health.checkpoint_error.clone_from(&self.checkpoint_error.lock());
         health.scrubbed_ms_ago = self.scrubbed_at.lock().map(|at| at.elapsed().as_millis() as u64);
         health.scrub_corruptions = Some(*self.corruptions.lock());
+    }
+
+    /// The disk budget at its last measurement.
+    pub fn budget(&self) -> Option<DiskStatus> {
+        *self.budget.lock()
+    }
+
+    pub(crate) fn set_budget(&self, budget: Option<DiskStatus>) {
+        *self.budget.lock() = budget;
     }
 
     pub(crate) fn end_scrub(&self) {

@@ -45,7 +45,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 pub use headwater_layer::{LayerName, ReadAt, cover};
 use headwater_protocol::Lsn;
-use headwater_protocol::status::HistoryStatus;
+use headwater_protocol::status::{DiskStatus, HistoryStatus};
 use headwater_shard_log::feed::Window;
 use headwater_shard_log::retention::Search;
 use headwater_shard_log::{ColdEntries, ColdRead, ColdStore, Relief, ShardLog};
@@ -198,6 +198,10 @@ impl LayerStore {
         let files = layers.iter().filter(|layer| !layer.is_offloaded());
         let mut stubs = files.map(|layer| stub_path(&self.dir, layer.name)).filter(|stub| stub.exists());
         stubs.try_for_each(|stub| remove_if_exists(&stub))
+    }
+
+    pub(crate) fn set_budget(&self, budget: DiskStatus) {
+        *self.scratch.budget.lock() = budget;
     }
 
     /// Frees the disk space of replaced layers that are still open, and of temporary files that are no longer needed.

@@ -20,6 +20,7 @@ mod cursor;
 mod segment;
 mod truncate;
 mod reserve;
+mod space;
 mod marker;
 mod flush_mark;
 mod data_dir;

@@ -140,6 +140,7 @@ pub struct Prepared {
     body_bytes: usize,
     body_hash: u64,
     body: Vec<u64>,
+    pub(crate) is_removal: bool,
 }
 
 thread_local! {
@@ -246,7 +247,12 @@ impl Prepared {
             "{kind:?} of {body_bytes} bytes, name {name_bytes}"
         );
         let body_hash = xxh3_64(&bytemuck::cast_slice(&body)[..body_bytes]);
-        Prepared { kind, name_bytes, body_bytes, body_hash, body }
+        Prepared { kind, name_bytes, body_bytes, body_hash, body, is_removal: false }
+    }
+
+    /// Lets it use the disk space that is kept for removals (W12).
+    pub fn mark_as_removal(&mut self) {
+        self.is_removal = true;
     }
 
     /// Its size in the log.

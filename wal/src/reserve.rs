@@ -45,9 +45,14 @@ impl Reserve {
         state.get_or_insert(State { file_bytes, is_verified: false }).file_bytes = file_bytes;
     }
 
+    /// The size of a segment file, once the directory has a log.
+    pub(crate) fn file_bytes(&self) -> Option<u64> {
+        Some(self.state.lock().as_ref()?.file_bytes)
+    }
+
     /// The free space in `dir`, if another segment does not fit in it.
     pub(crate) fn low_space(&self, dir: &Path) -> Option<u64> {
-        let file_bytes = self.state.lock().as_ref()?.file_bytes;
+        let file_bytes = self.file_bytes()?;
         free_bytes(dir).ok().filter(|free| *free < file_bytes)
     }
 

@@ -1,5 +1,7 @@
 //! The RW's open log: starting an epoch, the log's positions, and reading flushed bytes.
 
+mod preallocate;
+
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
@@ -67,6 +69,8 @@ pub struct Wal {
     flushed: CachePadded<AtomicU64>,
     published: CachePadded<AtomicU64>,
     space_end: CachePadded<AtomicU64>,
+    /// The part of `space_end` that the disk budget has granted. Only removals use the rest (W12).
+    granted_end: AtomicU64,
     disk_full: AtomicBool,
     pub(crate) doorbell: Doorbell,
     pub(crate) flusher: FlusherState,
@@ -290,6 +294,7 @@ impl Wal {
             flushed: CachePadded::new(AtomicU64::new(head.lsn.get())),
             published: CachePadded::new(AtomicU64::new(published.get())),
             space_end: CachePadded::new(AtomicU64::new(start.start.advance(segment_bytes).get())),
+            granted_end: AtomicU64::new(start.start.advance(segment_bytes).get()),
             disk_full: AtomicBool::new(false),
             doorbell: Doorbell { sleeping: CachePadded::new(AtomicBool::new(false)), unparker },
             flusher: FlusherState {
@@ -417,68 +422,6 @@ impl Wal {
         let lsn = self.layout.first(lsn.min(self.flushed()));
         self.oldest.fetch_max(lsn.get(), Ordering::AcqRel);
         self.dir.delete_segments(self.layout.segment_bytes, lsn)
-    }
-
-    /// The end of the disk space that is reserved.
-    pub(crate) fn space_end(&self) -> Lsn {
-        Lsn::new(self.space_end.load(Ordering::Acquire))
-    }
-
-    /// The LSN up to which records may be appended. On a full disk this excludes the last reserved segment, whose space
-    /// a restart needs for its new epoch. A promoted RW may still use its only segment, so that writes resume.
-    pub(crate) fn usable_end(&self) -> Lsn {
-        let (end, segment_bytes) = (self.space_end(), self.layout.segment_bytes);
-        let is_first = self.start.epoch.begins_term() && end == self.start.start.advance(segment_bytes);
-        if self.disk_full() && !is_first { Lsn::new(end.get() - segment_bytes) } else { end }
-    }
-
-    /// The bytes that can be appended within the reserved disk space. More is reserved in advance.
-    pub fn space_left(&self) -> u64 {
-        self.usable_end().since(self.appended())
-    }
-
-    /// Whether the disk was found full, and the required space has not been reserved since (W5).
-    pub fn disk_full(&self) -> bool {
-        self.disk_full.load(Ordering::Relaxed)
-    }
-
-    /// Creates the next segment. Returns false if space or descriptors are exhausted. Only the flusher thread calls it.
-    pub(crate) fn reserve_segment(&self) -> Result<bool, FileError> {
-        let first = self.space_end();
-        let header = SegmentHeader {
-            cluster: self.cluster.clone(),
-            cluster_id: self.cluster_id,
-            first,
-            segment_bytes: self.layout.segment_bytes,
-            ring_bytes: self.ring.bytes(),
-            epoch: self.start.epoch,
-        };
-        self.dir.health().begin_write(Instant::now());
-        let created = self.layout.create(&header, &[]);
-        self.dir.health().end_write();
-        match created {
-            Ok(()) => {
-                self.space_end.store(first.advance(self.layout.segment_bytes).get(), Ordering::Release);
-                Ok(true)
-            }
-            Err(error) if error.is_out_of_resources() => {
-                self.set_disk_full(Some(&error));
-                Ok(false)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Sets [`Wal::disk_full`] if there is an error, or clears it. Logs a change.
-    pub(crate) fn set_disk_full(&self, why: Option<&FileError>) {
-        let was_full = self.disk_full.swap(why.is_some(), Ordering::Relaxed);
-        match why {
-            Some(error) if !was_full => {
-                tracing::warn!(%error, space_left = self.space_left(), "disk full; rejecting writes");
-            }
-            None if was_full => tracing::info!("disk space available; accepting writes"),
-            _ => {}
-        }
     }
 
     /// Reads the log's words starting at `from` from segment files, for an RO that is a ring buffer behind

@@ -43,9 +43,14 @@ async fn lacks(node: &Node) -> Option<String> {
     }
 }
 
-/// Why an RW rejects writes or cannot commit them. At its memory quota it stays ready, so that truncates reach it.
+/// Why an RW rejects writes or cannot commit them. At its memory quota or its disk headroom it stays ready, so that
+/// truncates reach it.
 fn refuses_writes(report: &NodeReport) -> Option<String> {
-    let blocks_writes = |kind| matches!(kind, ProblemKind::DiskFull | ProblemKind::TooFewReplicas);
+    let has_headroom = report.health.as_ref().is_some_and(|health| {
+        health.disk.is_some_and(|disk| disk.exhausted) && health.disk_low_bytes.is_none()
+    });
+    let blocks_writes =
+        |kind| kind == ProblemKind::TooFewReplicas || (kind == ProblemKind::DiskFull && !has_headroom);
     let problem = report.problems().into_iter().find(|problem| blocks_writes(problem.kind))?;
     (report.role == Role::Rw).then(|| format!("{}: {}", problem.kind.summary(), problem.detail))
 }
@@ -66,6 +71,8 @@ mod tests {
         assert!(refuses_writes(&rw).unwrap().contains("2 required, 1 attached"));
         rw.status.disk_full = true;
         assert!(refuses_writes(&rw).unwrap().contains("disk"));
+        rw.health = serde_json::from_str(r#"{"disk":{"exhausted":true}}"#).unwrap();
+        assert!(!refuses_writes(&rw).unwrap().contains("disk"));
         rw.status.role = Role::Ro;
         assert_eq!(refuses_writes(&rw), None);
     }

@@ -57,6 +57,7 @@ pub struct Host {
     memory: Memory,
     rdma_tos: Option<u8>,
     scrub_every: Option<Duration>,
+    disk_headroom: Option<u64>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -132,6 +133,7 @@ impl Host {
                 memory: Memory::default(),
                 rdma_tos: None,
                 scrub_every: Some(Host::SCRUB_EVERY),
+                disk_headroom: None,
                 listen,
                 held_port: Mutex::default(),
             },
@@ -184,6 +186,16 @@ impl Host {
     /// Sets the scrub interval, for the roles that start later.
     pub fn set_scrub_every(&mut self, every: Option<Duration>) {
         self.scrub_every = every;
+    }
+
+    /// The disk space that appends leave free; `None` if the node derives it.
+    pub fn disk_headroom(&self) -> Option<u64> {
+        self.disk_headroom
+    }
+
+    /// Sets the headroom, for the roles that start later.
+    pub fn set_disk_headroom(&mut self, bytes: Option<u64>) {
+        self.disk_headroom = bytes;
     }
 
     /// Removes a stale ready file. Call it only after the data directory is locked.

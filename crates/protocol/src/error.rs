@@ -21,7 +21,9 @@ pub enum Error {
     #[error("overloaded: {0}")]
     Overloaded(String),
     /// The RW's disk is full (W5). Reads continue; writes resume when space is freed.
-    #[error("the RW's disk is full: writes are rejected until space is freed")]
+    #[error(
+        "the RW's disk is full: writes are rejected until space is freed; truncate or delete shards, or add space"
+    )]
     DiskFull,
     /// This node is read-only. Send the write to `rw`.
     #[error("{}", not_writable(.rw))]

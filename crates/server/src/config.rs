@@ -35,6 +35,7 @@ pub(crate) struct Config {
     pub(crate) ro: headwater_ro_node::Config,
     pub(crate) memory_quota: Quota,
     pub(crate) evict_above: Quota,
+    pub(crate) disk_headroom: Quota,
     #[serde(serialize_with = "show_size_or_off", deserialize_with = "size_or_off")]
     pub(crate) offload_above: Option<u64>,
     #[serde(serialize_with = "show_duration_or_off", deserialize_with = "duration_or_off")]
@@ -173,7 +174,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 18] = [
+    const SETTINGS: [Setting; 19] = [
         Setting(
             "pg_forward_writes",
             "on|off",
@@ -214,6 +215,12 @@ impl Config {
             "on|off",
             "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on\n\n\
              off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
+        ),
+        Setting(
+            "disk_headroom",
+            "SIZE|auto|off",
+            "Disk space that appends leave free, so that truncates, deletes and retention can empty a full disk\n\n\
+             auto is what new checkpoints and a compaction need, and at most a quarter of the disk.",
         ),
         Setting(
             "scrub_every",
@@ -332,6 +339,7 @@ impl Config {
             ro: Default::default(),
             memory_quota: Quota::Auto,
             evict_above: Quota::Auto,
+            disk_headroom: Quota::Auto,
             offload_above: None,
             scrub_every: Some(Host::SCRUB_EVERY),
             pg_forward_writes: Switch::Off,

@@ -137,6 +137,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
     host.set_scrub_every(config.scrub_every);
+    host.set_disk_headroom(config.disk_headroom.bytes_or(0));
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {

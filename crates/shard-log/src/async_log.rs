@@ -72,6 +72,12 @@ impl AsyncLog {
         self.0.has_evicted()
     }
 
+    /// See [`ShardLog::idle_shards`].
+    #[inline]
+    pub fn idle_shards(&self) -> u64 {
+        self.0.idle_shards()
+    }
+
     /// See [`ShardLog::store`].
     #[inline]
     pub fn store(&self) -> Option<&Arc<dyn ColdStore>> {

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
 use crate::map::{Map, hash_of};
-use crate::memory::{entries_memory, metas_memory, tombstone_memory};
+use crate::memory::{checkpoint_overhead, entries_memory, metas_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
 use crate::packed::Packed;
 use crate::prefix_watch::PrefixWatch;
@@ -340,6 +340,14 @@ impl ShardLog {
         entries_memory(self.entries.load(Ordering::Relaxed), self.data_bytes.load(Ordering::Relaxed))
             + metas_memory(self.metas.load(Ordering::Relaxed))
             + self.names_memory.load(Ordering::Relaxed)
+    }
+
+    /// About the size of a checkpoint without its receipts. It takes no lock.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        let [entries, data_bytes, names] =
+            [&self.entries, &self.data_bytes, &self.names_memory].map(|count| count.load(Ordering::Relaxed));
+        data_bytes
+            + checkpoint_overhead(entries, self.shard_count().saturating_sub(self.idle_shards()), names)
     }
 
     /// Subscribes to changes of one shard, which need not exist yet. A reader that subscribes before it reads

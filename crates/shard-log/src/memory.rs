@@ -2,7 +2,7 @@
 //!
 //! The figures are upper bounds for a 64-bit glibc heap. They depend only on what is in memory.
 
-use headwater_protocol::ShardName;
+use headwater_protocol::{PackedMeta, ShardName};
 
 /// A slot in a queue that has just grown (48), the allocation's header and padding (32), and the reference count
 /// that the first read allocates (32).
@@ -53,6 +53,13 @@ pub(crate) const fn idle_memory(marks: u64) -> u64 {
 /// The memory of a tombstone.
 pub fn tombstone_memory(name: &ShardName) -> u64 {
     TOMBSTONE_BYTES + name.as_str().len() as u64
+}
+
+/// About what a checkpoint takes beside the data, if all shards and tombstones take `names_memory`. In it, an entry has its
+/// metadata and length, and each of the `active` shards takes as much as an idle one.
+pub(crate) const fn checkpoint_overhead(entries: u64, active: u64, names_memory: u64) -> u64 {
+    entries * (PackedMeta::BYTES as u64 + 4)
+        + names_memory.saturating_sub(active * (SHARD_BYTES - IDLE_BYTES))
 }
 
 #[cfg(test)]

@@ -69,6 +69,11 @@ impl Storage {
         Some(Worker::with_store(&self.log, self.layers.as_ref()?, progress))
     }
 
+    /// Starts the disk budget (W12). An RW calls it before it preallocates its log.
+    pub fn set_budget(&self, host: &Host, dir: &DataDir) {
+        dir.set_budget(&self.log, self.layers.as_ref(), host.disk_headroom());
+    }
+
     /// Starts all threads. Call it before the role applies records, because applying may wait for an eviction (H6).
     pub fn start(
         &self,
@@ -79,6 +84,7 @@ impl Storage {
     ) -> Result<Running, OpenError> {
         let mut running = Running::default();
         if let Some(dir) = dir {
+            self.set_budget(host, dir);
             let (is_rw, [log, start, newest, delete]) = (role.is_rw(), [(); 4].map(|()| role.clone()));
             if is_rw {
                 // Delete the files of a rebuild that a promotion interrupted. A failure only wastes disk space.

@@ -20,9 +20,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_node::Reply;
 use headwater_node::memory::Memory;
+use headwater_node::reserved::CATALOG;
 use headwater_node::reserved::policies::Policies;
+use headwater_protocol::retention::SHARD as POLICIES;
 use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName, formats};
-use headwater_shard_log::{Change, Receipts, ShardLog, Step, Violation};
+use headwater_shard_log::{Change, Receipts, ShardLog, Step, StepKind, Violation};
 use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
 use parking_lot::Mutex;
@@ -74,6 +76,22 @@ impl Write {
             Write::One(change, _) => Prepared::new(change),
             Write::Commit(steps) => Prepared::commit(steps),
             Write::Format(format) => Prepared::start_of_format(*format),
+        }
+    }
+
+    /// Whether it only removes entries, drops SQL tables or changes the retention policies (W12).
+    #[cold]
+    fn frees_space(&self) -> bool {
+        match self {
+            Write::One(Change::Truncate { .. }, _) => true,
+            Write::One(Change::Append { shard, .. }, _) => shard.as_str() == POLICIES,
+            Write::Commit(steps) => {
+                let deletes = steps.iter().any(|step| step.kind == StepKind::Delete);
+                let is_exempt = |shard: &str| shard == POLICIES || (deletes && shard == CATALOG);
+                !steps.is_empty()
+                    && steps.iter().all(|step| !step.kind.adds() || is_exempt(step.shard.as_str()))
+            }
+            Write::Format(_) => false,
         }
     }
 
@@ -352,7 +370,7 @@ impl State {
     fn append(
         &mut self,
         write: Write,
-        record: &Prepared,
+        record: &mut Prepared,
         condition: CommitCondition,
         stored: u64,
         writer: &Writer,
@@ -362,6 +380,9 @@ impl State {
         }
         let added = self.added.appended + self.admit(&write, stored, writer)?;
         let wal = self.appender.wal();
+        if wal.disk_full() && write.frees_space() {
+            record.mark_as_removal();
+        }
         let end = wal.appended().advance(record.log_bytes());
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
             return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));

@@ -33,7 +33,8 @@
 //!   until a wall clock jumps.
 //! - From 3000 on, half of the seeds that evict also offload to a directory archive, which is pruned before every third
 //!   turn. It survives a power loss, and no partition affects it. A host's slow, hung or failed flushes affect its uploads.
-//! - From 7000 on, the seeds with retention that start in the newest log format have more heads than fit in memory.
+//! - From 7000 on, the seeds with retention that start in the newest log format have more heads than fit in memory,
+//!   and disks that count as nearly full.
 //!
 //! The checks do not excuse the limit of F11 in `docs/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost

@@ -11,6 +11,7 @@ mod reads;
 pub(crate) mod repair;
 mod replicas;
 mod shared;
+mod sizing;
 
 use std::fs;
 use std::ops::Range;

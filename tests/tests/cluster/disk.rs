@@ -2,6 +2,7 @@
 
 mod btrfs;
 mod direct_io;
+mod headroom;
 mod reserve;
 
 use std::fs::{self, File, Permissions};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
-use headwater_shard_log::{Bounds, Cold, Shard, ShardLog, Tombstone};
+use headwater_shard_log::{Bounds, Cold, Removal, Shard, ShardLog, Tombstone};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::layout::{
@@ -190,7 +190,6 @@ impl ShardWriter<'_> {
                 }
                 self.blocks.check_stop()?;
                 self.write(name)?;
-                self.write_removal(name)?;
             }
             if !more {
                 return Ok(());
@@ -218,12 +217,15 @@ impl ShardWriter<'_> {
             (bounds, has_more.then(|| (shard.head_entry().data, shard.meta(bounds.head))))
         };
         // Both lookups miss if a deleted shard is recreated between them, so retry.
-        let (Bounds { head, lsn, .. }, last) = loop {
-            if let Some(found) = self.log.read(name.as_str(), &mut first_run) {
+        let ((Bounds { head, lsn, .. }, last), removal) = loop {
+            if let Some(found) =
+                self.log.read_with_removal(name.as_str(), |shard, removal| Some((first_run(shard?), removal)))
+            {
                 break found;
             }
             if let Some(tombstone) = self.log.tombstone(name.as_str()) {
-                return self.write_tombstone(name, tombstone);
+                self.write_tombstone(name, tombstone)?;
+                return self.write_removal(self.log.removal(name.as_str()));
             }
         };
         self.newest = self.newest.max(lsn);
@@ -277,12 +279,12 @@ impl ShardWriter<'_> {
         self.shards += 1;
         self.entries += entries;
         self.data_bytes += data_bytes;
-        Ok(())
+        // O3: the removal is read with or after the last run, so that it covers entries removed meanwhile.
+        self.write_removal(if last.is_some() { self.log.removal(name.as_str()) } else { removal })
     }
 
-    /// Writes the shard's latest removal. Call it after `write`, so that it covers entries removed meanwhile (O3).
-    fn write_removal(&mut self, name: &ShardName) -> Result<(), Abort> {
-        let Some(removal) = self.log.removal(name.as_str()) else { return Ok(()) };
+    fn write_removal(&mut self, removal: Option<Removal>) -> Result<(), Abort> {
+        let Some(removal) = removal else { return Ok(()) };
         self.newest = self.newest.max(removal.meta.lsn());
         self.blocks.put(&REMOVAL_HEADER)?;
         self.blocks.put(&removal.to_bytes())

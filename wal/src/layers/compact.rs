@@ -76,9 +76,9 @@ impl Worker {
         let (mut surveyed, mut not_before) = (None, Instant::now());
         while self.sleep(TICK) {
             self.store.sweep();
-            let layers = self.store.layers();
+            let (layers, disk) = (self.store.layers(), *self.store.scratch.budget.lock());
             let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
-            let removals = (self.log.cold_removals(), self.log.deleted(), corrupt);
+            let removals = (self.log.cold_removals(), self.log.deleted(), corrupt, disk.low, disk.exhausted);
             let awaited = self.awaited_bytes.load(Relaxed);
             let is_due = (awaited > 0 && self.can_cluster(awaited))
                 || surveyed.is_none_or(|(seen, count)| {
@@ -102,12 +102,18 @@ impl Worker {
         let began = Instant::now();
         let Survey { layers, mut usages, mut fragments, skipped, has_more } = self.survey()?;
         let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
+        let disk = *self.store.scratch.budget.lock();
         for (layer, usage) in layers.iter().zip(&mut usages) {
+            if disk.low {
+                // W12: rewriting an offloaded layer takes disk space, so it gets no priority.
+                usage.take_if(|usage| layer.is_offloaded() && 2 * usage.live >= usage.total);
+            }
             let is_expiring = layer.last_expiry.lock().is_some_and(|at| at.elapsed() < EXPIRY_PAUSE_MAX);
-            awaits_expiry |=
-                usage.take_if(|usage| is_expiring && usage.awaits_expiry(layer.is_offloaded())).is_some();
+            awaits_expiry |= usage
+                .take_if(|usage| is_expiring && !disk.exhausted && usage.awaits_expiry(layer.is_offloaded()))
+                .is_some();
         }
-        let (mut groups, took) = (policy::compactions(&usages), began.elapsed());
+        let (mut groups, took) = (policy::compactions(&usages, disk), began.elapsed());
         // Rewrite the groups with the least live data first: on a nearly full disk, they free space for the others.
         groups.sort_by_key(|group| live_bytes(&usages[group.clone()]));
         for group in &groups {
@@ -208,6 +214,10 @@ impl Worker {
     /// A bounded number of the shards with inexact sizes. It starts where the previous survey ended, so that none starves.
     fn recounts(&self) -> BTreeMap<ShardName, Recount> {
         let (after, mut recounts) = (self.last_recount.lock().take(), BTreeMap::new());
+        let removals = self.log.cold_removals();
+        if removals == self.exact_at.load(Relaxed) {
+            return recounts;
+        }
         let is_earlier = |name: &ShardName| Some(name) <= after.as_ref();
         for name in
             self.log.all_shards().skip_while(is_earlier).chain(self.log.all_shards().take_while(is_earlier))
@@ -220,6 +230,9 @@ impl Worker {
                 *self.last_recount.lock() = Some(name);
                 break;
             }
+        }
+        if recounts.is_empty() {
+            self.exact_at.store(removals, Relaxed);
         }
         recounts
     }

@@ -47,6 +47,8 @@ pub struct Worker {
     pub(super) awaited_bytes: AtomicU64,
     /// The last shard that the latest survey recounted, if it had no room for more.
     pub(super) last_recount: Mutex<Option<ShardName>>,
+    /// All sizes were exact at this value of [`ShardLog::cold_removals`].
+    pub(super) exact_at: AtomicU64,
     stop: AtomicBool,
 }
 
@@ -65,6 +67,7 @@ impl Worker {
             progress: Box::new(progress),
             awaited_bytes: AtomicU64::new(0),
             last_recount: Mutex::default(),
+            exact_at: AtomicU64::new(u64::MAX),
             stop: AtomicBool::new(false),
         }
     }

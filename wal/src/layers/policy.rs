@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use headwater_protocol::Lsn;
+use headwater_protocol::status::DiskStatus;
 use headwater_shard_log::{Census, HeadCensus};
 
 /// The memory of the entries in one new layer, roughly.
@@ -116,8 +117,8 @@ pub(super) fn oldest_heads(census: &HeadCensus, bytes: u64) -> Option<(u64, Lsn)
 }
 
 /// Whether optional work may take `bytes` of a disk with `free` bytes.
-pub(super) fn can_spare(free: u64, bytes: u64) -> bool {
-    bytes <= free.saturating_sub(FREE_BYTES_MIN) / 2
+pub(super) fn can_spare(free: u64, headroom: u64, bytes: u64) -> bool {
+    bytes <= free.saturating_sub(headroom.max(FREE_BYTES_MIN)) / 2
 }
 
 /// The LSN up to which to evict, if that is due. The layers end at `end`.
@@ -158,18 +159,29 @@ impl Usage {
 /// The groups of adjacent layers to rewrite as one each. `None` is a layer that must not be rewritten.
 ///
 /// A group qualifies if over half of its data is removed, or if it has many layers and the result is at least twice the
-/// largest one's live data. That bounds how often an entry is rewritten.
-pub(super) fn compactions(layers: &[Option<Usage>]) -> Vec<Range<usize>> {
+/// largest one's live data. That bounds how often an entry is rewritten. On a nearly full disk, a smaller
+/// removed part suffices, and a merged layer fits the headroom (W12).
+pub(super) fn compactions(layers: &[Option<Usage>], disk: DiskStatus) -> Vec<Range<usize>> {
     let (mut groups, mut start) = (Vec::new(), 0);
+    let divisor = if disk.exhausted {
+        16
+    } else if disk.low {
+        4
+    } else {
+        2
+    };
+    let merged_max = if disk.low { MERGED_BYTES_MAX.min(disk.headroom_bytes / 4) } else { MERGED_BYTES_MAX };
     while start < layers.len() {
         let (mut sum, mut largest, mut best) = (Usage::default(), 0, None);
         for (count, layer) in (1..=MERGED_MAX).zip(layers[start..].iter().map_while(|layer| *layer)) {
             sum = Usage { total: sum.total + layer.total, live: sum.live + layer.live };
             largest = largest.max(layer.live);
-            if count > 1 && sum.live > MERGED_BYTES_MAX {
+            if count > 1 && sum.live > merged_max {
                 break;
             }
-            if 2 * sum.live < sum.total || (count >= MERGED_MIN && 2 * largest <= sum.live) {
+            if (sum.total - sum.live) * divisor > sum.total
+                || (count >= MERGED_MIN && 2 * largest <= sum.live)
+            {
                 best = Some(start..start + count);
             }
         }
@@ -187,9 +199,10 @@ mod tests {
     fn h9_optional_work_leaves_most_of_the_free_space() {
         let cases = [(200, 1), (456, 100), (456, 101)];
         assert_eq!(
-            cases.map(|(free, mib): (u64, u64)| can_spare(free << 20, mib << 20)),
+            cases.map(|(free, mib): (u64, u64)| can_spare(free << 20, 0, mib << 20)),
             [false, true, false]
         );
+        assert!(!can_spare(1 << 30, 1 << 30, 1));
     }
 
     #[test]
@@ -208,7 +221,11 @@ mod tests {
     fn only_half_removed_or_numerous_small_layers_are_rewritten() {
         let mib = |live: u64, total: u64| Some(Usage { live: live << 20, total: total << 20 });
         let plan = |parts: &[&[Option<Usage>]]| {
-            Vec::from_iter(compactions(&parts.concat()).iter().map(|group| (group.start, group.end)))
+            Vec::from_iter(
+                compactions(&parts.concat(), DiskStatus::default())
+                    .iter()
+                    .map(|group| (group.start, group.end)),
+            )
         };
         assert_eq!(plan(&[&[mib(32, 64); 20], &[mib(1, 1); 7]]), []);
         assert_eq!(
@@ -217,5 +234,10 @@ mod tests {
         );
         assert_eq!(plan(&[&[mib(9, 9)], &[mib(1, 1); 8]]), [(1, 9)]);
         assert_eq!(plan(&[&[mib(0, 0)]]), []);
+        let mut disk = DiskStatus::default();
+        (disk.low, disk.headroom_bytes) = (true, 4 << 20);
+        assert_eq!(compactions(&[mib(47, 64), mib(48, 64), mib(47, 64)], disk), [0..1, 2..3]);
+        disk.exhausted = true;
+        assert_eq!(compactions(&[mib(60, 64), mib(59, 64), mib(1, 3), mib(1, 3)], disk), [1..2, 2..3, 3..4]);
     }
 }

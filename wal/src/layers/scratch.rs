@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use headwater_protocol::status::DiskStatus;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -27,6 +28,7 @@ pub(super) struct Scratch {
     dir: PathBuf,
     /// The sum of the sizes that the files may reach.
     reserved: Arc<AtomicU64>,
+    pub(super) budget: Mutex<DiskStatus>,
     failed: Mutex<Option<Instant>>,
     warned: Mutex<Option<Instant>>,
     pub(super) mirrors: Slots<Mirror>,
@@ -96,7 +98,8 @@ impl Scratch {
 
     /// Whether optional work may take this much disk space.
     pub(super) fn can_spare(&self, bytes: u64) -> bool {
-        free_bytes(&self.dir).is_ok_and(|free| policy::can_spare(free, bytes))
+        free_bytes(&self.dir)
+            .is_ok_and(|free| policy::can_spare(free, self.budget.lock().headroom_bytes, bytes))
     }
 }
 

@@ -119,8 +119,8 @@ impl Handover {
             return Err(NoHandover::TooFewRos);
         }
         let can_succeed = |ro: &&NodeView| {
-            let is_better =
-                rw.log_cannot_grow || (ro.flush_time() < SLOW_DISK && is_faster(ro, SUCCESSOR_SPEEDUP));
+            let is_better = (rw.log_cannot_grow && !ro.lacks_rw_space)
+                || (is_slow && ro.flush_time() < SLOW_DISK && is_faster(ro, SUCCESSOR_SPEEDUP));
             is_better && !ro.etcd_failing && is_published(ro.id)
         };
         // F11. A running RW stays rather than lose the writes that a restarted RO has forgotten.

@@ -85,6 +85,15 @@ fn f16_the_rw_stays_unless_the_next_one_could_commit_without_it() {
 }
 
 #[test]
+fn w12_the_rw_stays_if_every_successor_would_reject_appends_too() {
+    let mut nodes = with_full_rw(3, 1);
+    nodes[2].lacks_rw_space = true;
+    assert_eq!(target(&nodes).as_deref(), Some("host1"));
+    nodes[1].lacks_rw_space = true;
+    assert_eq!(plan(&nodes), Err(NoHandover::NoTarget));
+}
+
+#[test]
 fn f16_an_ro_that_is_cut_off_from_the_rw_can_follow_the_next_one() {
     let mut nodes = with_full_rw(3, 1);
     (nodes[0].followers, nodes[2].attached, log(&mut nodes[2]).attach_failing) = (1, false, true);

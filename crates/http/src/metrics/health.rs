@@ -17,6 +17,10 @@ impl Text {
         if let Some(bytes) = health.and_then(|health| health.memory_bytes) {
             self.gauge("headwater_memory_bytes", "Resident memory of the process.", bytes as f64);
         }
+        if let Some(disk) = health.and_then(|health| health.disk) {
+            let help = "Free disk space beyond the headroom.";
+            self.gauge("headwater_disk_available_bytes", help, disk.available_bytes as f64);
+        }
         if let Some(memory) = &report.memory {
             let help = "Memory that counts toward the quota.";
             self.gauge("headwater_memory_used_bytes", help, memory.used_bytes as f64);

@@ -24,7 +24,7 @@ const BLOCKING_THREADS: u64 = 4;
 /// The memory for archive objects that are being uploaded or downloaded.
 const ARCHIVE_BUFFERS: u64 = 32 * MIB;
 
-/// The setting `memory_quota`.
+/// A size that can also be `auto` or `off`, such as the setting `memory_quota`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum Quota {
@@ -35,6 +35,17 @@ pub enum Quota {
     Off,
     /// This number of bytes.
     Bytes(u64),
+}
+
+impl Quota {
+    /// The number of bytes, or `off` if it is off. `None` if it is derived.
+    pub fn bytes_or(self, off: u64) -> Option<u64> {
+        match self {
+            Quota::Auto => None,
+            Quota::Off => Some(off),
+            Quota::Bytes(bytes) => Some(bytes),
+        }
+    }
 }
 
 /// What a node needs besides its data.

@@ -17,7 +17,7 @@ impl Executor<'_> {
         let (mut groups, required) = self.deleted_from(table, delete).await?;
         let outputs = delete.returning.as_ref().map(|outputs| &*outputs.scalars);
         let with_data = outputs.unwrap_or_default().iter().any(|scalar| scalar.uses(|column| column == DATA));
-        let mut cursor = Cursor::new(table, Reading { with_data, ..Reading::default() }, &self.node.account);
+        let mut cursor = Cursor::new(table, Reading { with_data, ..Reading::default() }, self.node);
         let (mut rows, mut removed) = (Rows::new(&self.node.account), 0);
         while let Some(group) = self.next(&mut groups).await? {
             if required.is_some_and(|(from, to)| group.within(table.shape, from, to) == (false, None)) {

@@ -71,7 +71,7 @@ impl Executor<'_> {
 
     /// A cursor over at least the rows within the limit, in key order.
     async fn bounds(&mut self, query: &mut Query<'_>, reading: Reading) -> Result<Cursor, SqlError> {
-        let mut cursor = Cursor::new(query.table, reading, &self.node.account);
+        let mut cursor = Cursor::new(query.table, reading, self.node);
         // The node lists in ascending order only.
         while (reading.keys_descend || cursor.rows() < query.limit)
             && let Some(group) = self.next(&mut query.groups).await?
@@ -93,7 +93,7 @@ impl Executor<'_> {
             Sorter::new(sort_keys(select), &select.outputs.scalars, self.arguments, limit, &account);
         let descends = descends_in_shard(select).filter(|_| limit < u64::MAX);
         let reading = Reading { seqnos_descend: descends == Some(true), ..reading };
-        let (mut cursor, mut totals) = (Cursor::new(table, reading, &account), Default::default());
+        let (mut cursor, mut totals) = (Cursor::new(table, reading, self.node), Default::default());
         let push_totals = |sorter: &mut Sorter, (totals, hidden): &mut (Totals, HiddenTotals)| {
             if select.with_meta {
                 sorter.push(&take(hidden).row(take(totals)))
@@ -117,7 +117,7 @@ impl Executor<'_> {
                     unblock_if(sorter.is_costly(&row), || sorter.push(&row)).await?;
                 }
                 if cursor.rows() > 0 {
-                    cursor = Cursor::new(table, reading, &account);
+                    cursor = Cursor::new(table, reading, self.node);
                 }
                 continue;
             }

@@ -16,7 +16,7 @@ impl Executor<'_> {
     pub(crate) async fn update(&mut self, table: &Table, update: &Update) -> Result<Outcome, SqlError> {
         let selection = update.filter.evaluate(self.arguments)?;
         let mut groups = self.groups(table, selection, Role::Writer).await?;
-        let mut cursor = Cursor::new(table, Reading::default(), &self.node.account);
+        let mut cursor = Cursor::new(table, Reading::default(), self.node);
         let (mut rows, mut updated) = (Rows::new(&self.node.account), 0);
         while let Some(mut group) = self.next(&mut groups).await? {
             cursor.push(&group, ALL, self.transaction)?;

@@ -73,6 +73,10 @@ pub(crate) fn number_of(seqno: Seqno) -> i64 {
 }
 
 impl Node {
+    pub(crate) fn has_idle_shards(&self) -> bool {
+        self.shared.current.log().is_some_and(|log| log.idle_shards() > 0)
+    }
+
     /// Returns the head, and its metadata if that is requested.
     pub(crate) async fn head(
         &mut self,

@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use headwater_node::memory::Account;
 use headwater_protocol::{Consistency, Entry, PackedMeta, ShardName};
 use headwater_shard_log::Pin;
 
@@ -15,10 +14,14 @@ use crate::node::{Node, number_of};
 use crate::table::{MARKER, Shape, Table};
 use crate::transaction::{Group, Transaction};
 
+/// The overhead of a name's allocation.
+const NAME_BYTES: usize = 32;
+
 /// The selected rows of one shard. A large result has one per shard, so it is kept small.
 pub(crate) struct Span {
-    /// A listed name shares the node's allocation.
     shard: ShardName,
+    /// A listed name shares the node's allocation, unless its shard is idle.
+    may_own_name: bool,
     pub(super) has_marker: bool,
     pub(super) first: i64,
     /// The number of entries from `first` on.
@@ -40,6 +43,7 @@ impl Span {
         let shard = || group.entries.shard.clone();
         (has_marker || entries > 0).then(|| Span {
             shard: shard(),
+            may_own_name: false,
             has_marker,
             first,
             entries,
@@ -60,7 +64,8 @@ impl Span {
 impl Item for Span {
     fn bytes(&self) -> usize {
         let data = self.buffered.iter().flat_map(|buffered| &buffered.data);
-        size_of::<Span>() + data.map(|data| size_of::<Bytes>() + data.len()).sum::<usize>()
+        let name = if self.may_own_name { NAME_BYTES + self.shard.as_str().len() } else { 0 };
+        size_of::<Span>() + name + data.map(|data| size_of::<Bytes>() + data.len()).sum::<usize>()
     }
 }
 
@@ -104,10 +109,12 @@ pub(crate) struct Cursor {
     metas: Vec<PackedMeta>,
     /// The rows in `spans` and `current`.
     rows: u128,
+    has_idle_shards: bool,
 }
 
 impl Cursor {
-    pub(crate) fn new(table: &Table, mut reading: Reading, account: &Account) -> Cursor {
+    pub(crate) fn new(table: &Table, mut reading: Reading, node: &Node) -> Cursor {
+        let account = &node.account;
         reading.with_data |= table.shape == Shape::Oracle && !reading.is_grouped;
         Cursor {
             shape: table.shape,
@@ -119,6 +126,7 @@ impl Cursor {
             scanned: Vec::new(),
             metas: Vec::new(),
             rows: 0,
+            has_idle_shards: node.has_idle_shards(),
         }
     }
 
@@ -139,6 +147,7 @@ impl Cursor {
         transaction: &Transaction,
     ) -> Result<(), SqlError> {
         let Some(mut span) = Span::of(group, self.shape, range) else { return Ok(()) };
+        span.may_own_name = self.has_idle_shards;
         // Otherwise each read of a head would copy all of the shard's uncommitted entries.
         if let Some(limit) = self.reading.limit.filter(|_| !self.reading.is_grouped) {
             let excess = span.entries.saturating_sub(limit.get());

@@ -158,7 +158,7 @@ impl Findings<'_> {
     fn disk(&mut self, report: &NodeReport) {
         let wait_ms = report.health.as_ref().map_or(0, |health| health.disk_wait_ms);
         match (report.disk_full, report.role) {
-            (true, Role::Rw) => self.add(DiskFull, "the log cannot grow beyond its reserved space"),
+            (true, Role::Rw) => self.add(DiskFull, "appends are rejected once the preallocated log is full"),
             (true, Role::Ro) => self.add(DiskFull, "the RO cannot flush the log"),
             _ if wait_ms > DISK_WAIT_MAX_MS => {
                 self.add(DiskStalled, format!("a WAL write has been pending for {}", seconds(wait_ms)));
@@ -168,6 +168,11 @@ impl Findings<'_> {
         let low_bytes = report.health.as_ref().and_then(|health| health.disk_low_bytes);
         if let Some(bytes) = low_bytes.filter(|_| !report.disk_full) {
             self.add(DiskLow, format!("{} KiB free", bytes >> 10));
+        } else if let Some(disk) =
+            report.health.as_ref().and_then(|health| health.disk).filter(|disk| disk.low && !report.disk_full)
+        {
+            let [available, headroom] = [disk.available_bytes, disk.headroom_bytes].map(|bytes| bytes >> 20);
+            self.add(DiskLow, format!("{available} MiB free beyond the headroom of {headroom} MiB"));
         }
         if let Some(ms) = report.health.as_ref().and_then(|health| health.disk_slow_ms) {
             self.add(DiskSlow, format!("consecutive WAL flushes were slow; the latest took {ms} ms"));

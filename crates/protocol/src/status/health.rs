@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::DiskStatus;
+
 /// The facts that [`NodeReport::problems`](super::NodeReport::problems) needs beyond the rest of the report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -17,6 +19,8 @@ pub struct HealthStatus {
     pub disk_slow_ms: Option<u64>,
     /// The free disk space, if it is less than one segment.
     pub disk_low_bytes: Option<u64>,
+    /// The disk budget; `None` without a data directory, or if the file system reports no size.
+    pub disk: Option<DiskStatus>,
     /// Why the disk space for a failover is not reserved.
     pub reserve_error: Option<String>,
     /// On the RW: too few ROs have confirmed it within one lease.

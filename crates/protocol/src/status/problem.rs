@@ -50,7 +50,7 @@ problem_kinds! {
     StaleRw = 2, "stale-rw", Critical, "A superseded RW is still running",
         "Stop it, or restore its network so that it steps down.";
     DiskFull = 3, "disk-full", Critical, "The disk is full",
-        "Free disk space or file descriptors; the node resumes automatically.";
+        "Truncate or delete shards, or free disk space or file descriptors; the node resumes automatically.";
     DiskStalled = 4, "disk-stalled", Critical, "The disk does not respond",
         "Check the device. To move the RW off it, stop the node and run `headwater promote`.";
     MemoryFull = 5, "memory-full", Critical, "The memory quota is exhausted",
@@ -116,7 +116,7 @@ problem_kinds! {
     ReserveMissing = 29, "reserve-missing", Warning, "No disk space is reserved for a failover",
         "Free disk space; until then, this node may be unable to take part in a failover.";
     DiskLow = 30, "disk-low", Warning, "The disk is nearly full",
-        "Free disk space; the next segment does not fit.";
+        "Add disk space, truncate or delete shards, or set a retention policy.";
     DiskSlow = 31, "disk-slow", Warning, "The disk is slow",
         "Check the device and its other load; commits and failovers that need this node wait for it.";
     CertificateExpiring = 32, "certificate-expiring", Warning, "A TLS certificate needs renewal",

@@ -81,7 +81,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ("offload_above", &["Off => off", "toml:false => off"], &["auto", "80%"]),
     ("segment_bytes ring_bytes", &[], &["100MB"]),
     (
-        "memory_quota evict_above",
+        "memory_quota evict_above disk_headroom",
         &["AUTO => auto", "Off => off", "toml:false => off", " 1 mib => 1048576"],
         &["80%", "512"],
     ),

@@ -147,10 +147,16 @@ impl ShardLog {
 
     /// The sorted names of the shards that `wanted` accepts, of those that have a resident entry throughout.
     pub fn shards_where(&self, wanted: impl Fn(&Shard) -> bool) -> Vec<ShardName> {
-        let mut names = Vec::new();
-        self.for_each_active(|name, shard| names.extend(wanted(shard).then(|| name.clone())));
+        let mut names = self.unsorted_where(wanted);
         names.sort_unstable();
         names.dedup();
+        names
+    }
+
+    /// In the order of the maps. A name can repeat.
+    fn unsorted_where(&self, wanted: impl Fn(&Shard) -> bool) -> Vec<ShardName> {
+        let mut names = Vec::new();
+        self.for_each_active(|name, shard| names.extend(wanted(shard).then(|| name.clone())));
         names
     }
 
@@ -188,7 +194,7 @@ impl ShardLog {
     pub fn evict(&self, end: Lsn) -> u64 {
         assert!(self.store.is_some() && end > Lsn::ZERO, "no store has these entries");
         let mut total = 0;
-        for name in self.shards_where(|shard| shard.evictable(end) > 0) {
+        for name in self.unsorted_where(|shard| shard.evictable(end) > 0) {
             loop {
                 let evicted = self.change_shard(&name, |shard| {
                     self.change_cold(shard, |shard| {

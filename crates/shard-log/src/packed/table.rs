@@ -10,10 +10,11 @@ use super::Pack;
 use crate::Removal;
 
 /// A lookup steps through one block, and a change copies it.
-const ROWS_MAX: usize = 24;
-const ROWS_MIN: usize = 8;
+const ROWS_MAX: usize = 32;
+const ROWS_MIN: usize = 12;
 /// The lengths of a row's name and value, as u16.
 const HEADER_BYTES: usize = 4;
+const SHORT_BYTES: usize = 47;
 
 /// Invariant: the blocks' names do not interleave, no block is empty, and all but the last have [`ROWS_MIN`] rows.
 pub(crate) struct Table<T> {
@@ -25,7 +26,12 @@ pub(crate) struct Table<T> {
 }
 
 /// Sorted rows. It compares as its first name.
-struct Block(Box<[u8]>);
+struct Block {
+    rows: Box<[u8]>,
+    /// A copy of the first name if that fits, so that a search misses the CPU's cache for fewer blocks.
+    short: [u8; SHORT_BYTES],
+    short_len: u8,
+}
 
 /// The names and values in a block.
 #[inline]
@@ -47,9 +53,17 @@ fn text(name: &[u8]) -> &str {
 }
 
 impl Block {
+    fn new(bytes: Vec<u8>) -> Block {
+        let (first, mut short) = (rows(&bytes).next().expect("no block is empty").0, [0; SHORT_BYTES]);
+        short.iter_mut().zip(first).for_each(|(copy, byte)| *copy = *byte);
+        Block { short, short_len: first.len().try_into().unwrap_or(u8::MAX), rows: bytes.into() }
+    }
+
     #[inline]
     fn first(&self) -> &[u8] {
-        rows(&self.0).next().expect("no block is empty").0
+        self.short
+            .get(..self.short_len.into())
+            .unwrap_or_else(|| rows(&self.rows).next().expect("no block is empty").0)
     }
 }
 
@@ -93,7 +107,8 @@ impl<T: Pack> Table<T> {
 
     pub(crate) fn get(&self, name: &str) -> Option<(T, Option<Removal>)> {
         let name = name.as_bytes();
-        let (_, mut input) = rows(&self.block_for(name)?.0).find(|(other, _)| *other == name)?;
+        let (_, mut input) = rows(&self.block_for(name)?.rows)
+            .find(|(other, _)| other.last() == name.last() && *other == name)?;
         let value = T::unpack(&mut input).expect("the table has packed it");
         Some((
             value,
@@ -135,12 +150,12 @@ impl<T: Pack> Table<T> {
         let (Included(name) | Excluded(name)) = first else { return self.names(Included("")) };
         let start = self.block_for(name.as_bytes()).map_or(&[][..], Block::first);
         let blocks = self.blocks.range::<[u8], _>((Included(start), Unbounded));
-        let names = blocks.flat_map(|block| rows(&block.0)).map(|(name, _)| text(name));
+        let names = blocks.flat_map(|block| rows(&block.rows)).map(|(name, _)| text(name));
         names.skip_while(move |other| *other < name || first == Excluded(*other))
     }
 
     pub(crate) fn last_name(&self) -> Option<&str> {
-        rows(&self.blocks.last()?.0).last().map(|(name, _)| text(name))
+        rows(&self.blocks.last()?.rows).last().map(|(name, _)| text(name))
     }
 
     /// The block in which `name` belongs, unless there is none at all.
@@ -151,7 +166,7 @@ impl<T: Pack> Table<T> {
     /// Puts `self.row`, which may be empty, in the place of the row of `name`.
     fn splice(&mut self, name: &[u8]) {
         let block = self.block_for(name);
-        let old = block.map_or(&[][..], |block| &block.0);
+        let old = block.map_or(&[][..], |block| &block.rows);
         let start: usize = rows(old).take_while(|(other, _)| *other < name).map(row_bytes).sum();
         let end = start + rows(&old[start..]).next().filter(|(other, _)| *other == name).map_or(0, row_bytes);
         let mut new = [&old[..start], &self.row, &old[end..]].concat();
@@ -165,15 +180,15 @@ impl<T: Pack> Table<T> {
             && let Some(next) = self.blocks.range::<[u8], _>((Excluded(name), Unbounded)).next()
         {
             let (at, name_bytes) = (new.len() + HEADER_BYTES, next.first().len());
-            (new, count) = ([&new[..], &next.0].concat(), count + rows(&next.0).count());
+            (new, count) = ([&new[..], &next.rows].concat(), count + rows(&next.rows).count());
             self.blocks.remove(&new[at..at + name_bytes]);
         }
         if count > ROWS_MAX {
             let half = rows(&new).take(count / 2).map(row_bytes).sum();
-            self.blocks.insert(Block(new.split_off(half).into()));
+            self.blocks.insert(Block::new(new.split_off(half)));
         }
         if count > 0 {
-            self.blocks.replace(Block(new.into()));
+            self.blocks.replace(Block::new(new));
         }
     }
 }
@@ -192,7 +207,7 @@ mod tests {
         let (mut table, mut model) = (Table::default(), BTreeMap::new());
         for step in 0..24_000u64 {
             let random = xxhash_rust::xxh3::xxh3_64(&step.to_le_bytes());
-            let name = format!("é{}", random % 400);
+            let name = format!("é{0:1$}", random % 400, (random % 400 % 50) as usize);
             // It fills and empties in turn.
             if step / 4000 % 2 == 0 && random >> 62 > 0 {
                 let value = Tombstone { head: Seqno::MAX, lsn: Lsn::new(random >> (step % 64)) };
@@ -206,7 +221,7 @@ mod tests {
             let first = [Included(&*name), Excluded(&*name), Unbounded][step as usize % 3];
             let expected = model.range::<str, _>((first, Unbounded)).map(|(name, _)| name);
             assert!(table.names(first).take(30).eq(expected.take(30)), "{first:?}");
-            let mut counts = table.blocks.iter().rev().skip(1).map(|block| rows(&block.0).count());
+            let mut counts = table.blocks.iter().rev().skip(1).map(|block| rows(&block.rows).count());
             assert!(counts.all(|count| (ROWS_MIN..=ROWS_MAX).contains(&count)));
         }
         assert!(table.blocks.is_empty());

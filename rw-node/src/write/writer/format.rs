@@ -18,8 +18,8 @@ impl Writer {
         if let Some(lsn) = if format >= EPOCH_IDS { state.format_4_since } else { state.meta_since } {
             return Decided::observed(committed(lsn), lsn);
         }
-        let record = Write::Format(format).encode();
-        match state.append(Write::Format(format), &record, condition, self.log.memory_bytes(), self) {
+        let mut record = Write::Format(format).encode();
+        match state.append(Write::Format(format), &mut record, condition, self.log.memory_bytes(), self) {
             Ok(lsn) => {
                 state.meta_since.get_or_insert(lsn);
                 state.format_4_since = (format >= EPOCH_IDS).then_some(lsn);

@@ -126,13 +126,13 @@ impl State {
     ) -> Result<Lsn, Error> {
         let Some(id) = id else {
             let write = Write::of(steps, lo);
-            let record = write.encode();
-            return self.append(write, &record, condition, stored, writer);
+            let mut record = write.encode();
+            return self.append(write, &mut record, condition, stored, writer);
         };
         let receipt = Receipt::new(id.kind, id.key, id.fingerprint, result());
-        let record = Prepared::with_receipt(&receipt, steps.as_ref(), self.appender.wal().appended());
+        let mut record = Prepared::with_receipt(&receipt, steps.as_ref(), self.appender.wal().appended());
         let is_oversized = steps.as_ref().len() > FORMAT_3_STEPS_MAX;
-        let lsn = self.append(Write::of(steps, lo), &record, condition, stored, writer)?;
+        let lsn = self.append(Write::of(steps, lo), &mut record, condition, stored, writer)?;
         self.receipts.insert(receipt, lsn);
         if id.is_retry {
             self.last_retry = lsn;

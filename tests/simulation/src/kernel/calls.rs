@@ -417,6 +417,7 @@ fn disk(mut look: Look, call: &Call) -> isize {
         libc::SYS_statfs => {
             let result = call.forward();
             let mut disk: libc::statfs = call.read(1).expect("the call has a buffer");
+            (disk.f_blocks, disk.f_frsize) = (FREE_BLOCKS, 4096);
             disk.f_bavail = if look.disks.faults(host).is_full { 0 } else { FREE_BLOCKS };
             call.write(1, disk);
             result

@@ -400,6 +400,8 @@ impl Cluster {
             set("memory-quota", MEMORY_QUOTA.into());
         } else if self.has_idle_shards() {
             set("memory-quota", idle::MEMORY_QUOTA.into());
+            // The disk has 4 GiB, so it counts as nearly full: checkpoints and compaction are early (W12).
+            set("disk-headroom", "3GiB".into());
         }
         if self.outcome.seed >= application::FIRST_SEED {
             set("embedded-read-leases", "on".into());

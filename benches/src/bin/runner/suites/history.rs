@@ -3,6 +3,7 @@
 mod data;
 mod feed;
 mod files;
+mod idle;
 mod reads;
 mod retention;
 mod shared;
@@ -62,6 +63,9 @@ pub(crate) struct Args {
     /// Measure only this number of streams of 20 events of 200 bytes, with a local S3 server
     #[arg(long, conflicts_with_all = ["shared_storage", "baseline", "seconds", "write_rate", "history_mib", "shards", "entry_bytes", "ro"])]
     streams: Option<NonZeroU64>,
+    /// Measure only this number of streams of five events of 200 bytes, most of which become idle
+    #[arg(long, conflicts_with_all = ["streams", "shared_storage", "baseline", "seconds", "write_rate", "history_mib", "shards", "entry_bytes", "ro"])]
+    idle: Option<NonZeroU64>,
 }
 
 const FULL: &str = "full history";
@@ -135,6 +139,9 @@ const TARGETS: &[Target] = &[
 
 pub(crate) fn main(args: &Args) -> Result {
     machine::warn_if_in_memory(&temp_dir())?;
+    if let Some(streams) = args.idle {
+        return idle::main(args, streams);
+    }
     if let Some(streams) = args.streams {
         return streams::main(args, streams);
     }

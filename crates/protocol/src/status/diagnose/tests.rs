@@ -82,6 +82,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/health/reserve_error": "e" }), &[ReserveMissing]),
         ("ro", json!({ "/health/disk_slow_ms": 1600 }), &[DiskSlow]),
         ("ro", json!({ "/health/disk_low_bytes": 0 }), &[DiskLow]),
+        ("rw", json!({ "/health/disk": { "low": true } }), &[DiskLow]),
         ("ro", json!({ "/health/disk_low_bytes": 0, "/disk_full": true }), &[DiskFull]),
         ("rw", json!({ "/health/overloaded_ms_ago": 0 }), &[Overloaded]),
         ("rw", json!({ "/health/overloaded_ms_ago": 60_000 }), &[]),

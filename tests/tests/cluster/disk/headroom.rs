@@ -1,0 +1,136 @@
+//! W12: a disk that the node's own data has filled can be emptied.
+
+use headwater_client::{Commit, RetentionPolicy};
+use headwater_protocol::Consistency::Strong;
+
+use super::*;
+use crate::cold::direct;
+use crate::commits::support::{client, name, seqno};
+
+const DISK_BYTES: u64 = 12 << 20;
+
+fn disk(dir: &Path, name: &str) -> Option<(SmallDisk, String)> {
+    let mounted = SmallDisk::mount(&dir.join(name), DISK_BYTES as _);
+    let disk = mounted
+        .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))
+        .ok()?;
+    let data_dir = disk.path().join("data").display().to_string();
+    Some((disk, data_dir))
+}
+
+/// Appends incompressible entries to five shards under `prefix`, up to `bytes` in total. Returns how much was accepted.
+async fn append_until_refused(rw: &Node, prefix: &str, bytes: u64) -> u64 {
+    let (rw, mut random, mut written) = (direct(rw).await, fastrand::Rng::with_seed(bytes), 0);
+    // The smaller entries use up the last of the space.
+    for size in [3000, 0] {
+        while written < bytes {
+            let commit = (0..5).fold(Commit::new(), |commit, shard| {
+                commit.append(
+                    &name(&format!("{prefix}{shard}")),
+                    Vec::from_iter((0..size).map(|_| random.u8(..))),
+                )
+            });
+            match rw.commit(&commit, PATIENCE).await {
+                Ok(_) => written += 5 * size,
+                Err(ClientError::Refused(Error::DiskFull)) => break,
+                // The next segment is being created.
+                Err(ClientError::Refused(Error::Overloaded(_))) => {}
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+    written
+}
+
+/// Appends `bytes`, as the node frees the space for them.
+async fn append_all(rw: &Node, prefix: &str, mut bytes: u64) {
+    eventually("the appends fit", async || {
+        bytes = bytes.saturating_sub(append_until_refused(rw, prefix, bytes).await);
+        (bytes == 0).then_some(())
+    })
+    .await;
+}
+
+/// No checkpoint is due by the default `checkpoint_bytes`, and each removal takes only a fifth of each history file.
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(((_rw_disk, rw_dir), (_ro_disk, ro_dir))) = disk(dir.path(), "rw").zip(disk(dir.path(), "ro"))
+    else {
+        return;
+    };
+    let mut cluster = Cluster::start(&[HTTP, ("data-dir", &rw_dir), ("evict-above", "128KiB")], &[]).await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
+    ro.set("data-dir", ro_dir).set("evict-above", "128KiB").start().await;
+    cluster.ros.push(ro);
+    append_all(&cluster.rw, "old/", 8 << 20).await;
+    cluster.rw.until("it takes appends", |status| !status.disk_full).await;
+    shown(&cluster.rw, ProblemKind::DiskLow).await;
+
+    for round in 0..3 {
+        assert!(append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await < 2 << 20);
+        if round == 1 {
+            cluster.crash_rw().await;
+            append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await;
+        }
+        let client = client(&cluster).await;
+        match round {
+            0 => _ = client.delete(&name("old/0")).await.unwrap(),
+            1 => {
+                let head = client.head(&name("old/1"), Strong).await.unwrap().entry.unwrap().seqno;
+                client.truncate(&name("old/1"), head).await.unwrap();
+            }
+            _ => _ = client.set_retention(&RetentionPolicy::new("old/2").with_max_entries(1)).await.unwrap(),
+        }
+        append_all(&cluster.rw, "new/", 1400 << 10).await;
+    }
+    let kept = async |node| {
+        direct(node).await.scan(&name("old/4"), seqno(0), 100_000, Strong, PATIENCE).await.unwrap().entries
+    };
+    let entries = kept(&cluster.rw).await;
+    assert!(entries.len() > 500 && entries == kept(&cluster.ros[0]).await);
+    drop(cluster);
+}
+
+/// The state does not fit in a checkpoint until it is deleted, and no record follows the deletion.
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((_disk, data_dir)) = disk(dir.path(), "rw") else { return };
+    let mut cluster = Cluster::start(&[HTTP, ("data-dir", &data_dir)], &[]).await;
+    append_all(&cluster.rw, "kept/", 1).await;
+    assert!(append_until_refused(&cluster.rw, "old/", DISK_BYTES).await > DISK_BYTES / 2);
+    // Each start needs a segment.
+    for _ in 0..3 {
+        cluster.crash_rw().await;
+        shown(&cluster.rw, ProblemKind::DiskFull).await;
+    }
+    let (rw, shard) = (direct(&cluster.rw).await, name("old/0"));
+    let excuse = rw.commit(&Commit::new().truncate(&shard, seqno(1)).append(&shard, "more"), PATIENCE).await;
+    assert_eq!(excuse, Err(ClientError::Refused(Error::DiskFull)));
+    let deletion = (0..5).fold(Commit::new(), |commit, shard| commit.delete(&name(&format!("old/{shard}"))));
+    _ = rw.commit(&deletion, PATIENCE).await.unwrap();
+    cleared(&cluster.rw, ProblemKind::DiskFull).await;
+
+    // Recovery also works from the older checkpoint, which starts before the deletion.
+    cluster.rw.kill();
+    fs::write(&headwater_wal::checkpoint::list(data_dir.as_ref()).unwrap()[0].1, "corrupt").unwrap();
+    cluster.rw.start().await;
+    assert_eq!(cluster.rw.status().await.entries, 5);
+    append_all(&cluster.rw, "new/", DISK_BYTES / 2).await;
+    drop(cluster);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_a_removal_commits_although_another_program_has_filled_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, data_dir)) = disk(dir.path(), "rw") else { return };
+    let cluster = Cluster::start(&[("data-dir", &data_dir)], &[]).await;
+    append_all(&cluster.rw, "s/", 200_000).await;
+    fs::write(disk.path().join("ballast"), vec![0; DISK_BYTES as usize]).unwrap_err();
+    append_until_refused(&cluster.rw, "s/", DISK_BYTES).await;
+    for shard in 0..5 {
+        client(&cluster).await.delete(&name(&format!("s/{shard}"))).await.unwrap();
+    }
+    drop(cluster);
+}

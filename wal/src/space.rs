@@ -1,0 +1,88 @@
+//! The disk budget, which the log, checkpoints and layers of a data directory share (W12).
+//!
+//! The flusher consults it for each segment, and the checkpointer every second.
+
+mod budget;
+
+use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use headwater_protocol::status::DiskStatus;
+use headwater_shard_log::ShardLog;
+use parking_lot::Mutex;
+
+use crate::DataDir;
+use crate::layers::LayerStore;
+use crate::reserve::free_bytes;
+use crate::segment::{TEMP_EXTENSION, files_with};
+use budget::Sizes;
+
+/// With this much free space beyond twice the last headroom, a new segment needs no exact measurement.
+const PLENTY_BYTES: u64 = 2 << 30;
+
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    subject: Mutex<Subject>,
+    /// How far the last checkpoint exceeded its estimate, which omits receipts.
+    pub(crate) underestimate: AtomicU64,
+}
+
+/// The state that the budget is for. A directory outlives its states, and must not keep them in memory.
+#[derive(Clone, Debug, Default)]
+struct Subject {
+    log: Weak<ShardLog>,
+    store: Weak<LayerStore>,
+    headroom: Option<u64>,
+}
+
+impl DataDir {
+    /// Keeps `headroom` bytes of the disk free, or by default what it takes to free the space of removed entries.
+    pub fn set_budget(&self, log: &Arc<ShardLog>, store: Option<&Arc<LayerStore>>, headroom: Option<u64>) {
+        let store = store.map(Arc::downgrade).unwrap_or_default();
+        *self.space.subject.lock() = Subject { log: Arc::downgrade(log), store, headroom };
+    }
+
+    /// Whether the log may take another segment for appends.
+    pub(crate) fn may_grow(&self) -> bool {
+        let has_plenty = self.health().budget().is_some_and(|last| {
+            free_bytes(self.path())
+                .is_ok_and(|free| free.saturating_sub(PLENTY_BYTES) / 2 > last.headroom_bytes)
+        });
+        has_plenty || self.update_budget().is_none_or(|(_, budget)| !budget.exhausted)
+    }
+
+    /// Measures the disk, and tells the status and the layers. `None` without a state, or if the sizes are unknown. Only
+    /// a failed allocation then stops appends (W5).
+    pub(crate) fn update_budget(&self) -> Option<(Sizes, DiskStatus)> {
+        let Subject { log, store, headroom } = self.space.subject.lock().clone();
+        let (state, store) = (log.upgrade()?.checkpoint_bytes(), store.upgrade());
+        let sizes = self.measure(state + self.space.underestimate.load(Relaxed), store.as_deref());
+        let budget = sizes.map(|sizes| sizes.budget(headroom));
+        self.health().set_budget(budget);
+        store.inspect(|store| store.set_budget(budget.unwrap_or_default()));
+        sizes.zip(budget)
+    }
+
+    fn measure(&self, state: u64, store: Option<&LayerStore>) -> Option<Sizes> {
+        let mut sizes = Sizes { state, segment: self.reserve.file_bytes()?, ..Sizes::default() };
+        for layer in store.map(LayerStore::layers).unwrap_or_default().iter() {
+            (sizes.layers, sizes.largest_layer) =
+                (sizes.layers + layer.bytes, sizes.largest_layer.max(layer.bytes));
+        }
+        let mut kept = sizes.checkpoints.iter_mut();
+        for path in files_with(self.path(), &["checkpoint", TEMP_EXTENSION]).ok()?.iter().rev() {
+            let (name, bytes) = (path.to_string_lossy(), fs::metadata(path).map_or(0, |file| file.len()));
+            if name.ends_with(".checkpoint") {
+                *kept.next().unwrap_or(&mut sizes.free) += bytes;
+            } else if name.ends_with(".checkpoint.creating") {
+                sizes.free += bytes;
+            }
+        }
+        // Some network file systems report no size.
+        let disk = rustix::fs::statvfs(self.path()).ok().filter(|disk| disk.f_blocks > 0)?;
+        sizes.disk = disk.f_blocks.saturating_mul(disk.f_frsize);
+        sizes.free = sizes.free.saturating_add(disk.f_bavail.saturating_mul(disk.f_frsize));
+        Some(sizes)
+    }
+}
