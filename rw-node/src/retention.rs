@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
 use headwater_shard_log::Whole;
@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// Runs until it is aborted.
 pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>) {
-    join(enforce(&rw, every), timekeeper::run(&rw)).await;
+    join3(enforce(&rw, every), timekeeper::run(&rw), crate::storage::advance_log(&rw)).await;
 }
 
 async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {

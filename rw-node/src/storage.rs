@@ -1,6 +1,7 @@
 //! Describes the RW's log to its storage threads.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use headwater_archive::Archiver;
 use headwater_protocol::Lsn;
@@ -9,7 +10,25 @@ use headwater_wal::checkpoint::Metadata;
 use headwater_wal::layers::Progress;
 use headwater_wal::{FileError, Wal};
 
+use crate::service::Rw;
 use crate::write::commit::Committer;
+use crate::write::writer::Writer;
+
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Logs a record whenever the checkpointer needs one to free disk space (W12). Runs until it is dropped.
+pub(crate) async fn advance_log(rw: &Arc<Rw>) {
+    loop {
+        rw.wal.dir().needs_record().await;
+        if rw.wal.appended() == rw.wal.published() {
+            let handled =
+                rw.schedule_decision(false, None, Instant::now() + RECORD_TIMEOUT, Writer::repeat_format);
+            rw.wal.wake_flusher();
+            // After a failure, the checkpointer asks again.
+            handled.reply().await;
+        }
+    }
+}
 
 pub(crate) struct RwLog {
     pub(crate) wal: Arc<Wal>,

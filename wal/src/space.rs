@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use headwater_protocol::status::DiskStatus;
 use headwater_shard_log::ShardLog;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::DataDir;
 use crate::layers::LayerStore;
@@ -26,6 +27,9 @@ pub(crate) struct Space {
     subject: Mutex<Subject>,
     /// How far the last checkpoint exceeded its estimate, which omits receipts.
     pub(crate) underestimate: AtomicU64,
+    /// The ring buffer's size, once this node has been the RW.
+    pub(crate) ring_bytes: AtomicU64,
+    needs_record: Notify,
 }
 
 /// The state that the budget is for. A directory outlives its states, and must not keep them in memory.
@@ -41,6 +45,15 @@ impl DataDir {
     pub fn set_budget(&self, log: &Arc<ShardLog>, store: Option<&Arc<LayerStore>>, headroom: Option<u64>) {
         let store = store.map(Arc::downgrade).unwrap_or_default();
         *self.space.subject.lock() = Subject { log: Arc::downgrade(log), store, headroom };
+    }
+
+    /// Returns when a checkpoint would free disk space, but the newest one already starts at the log's end.
+    pub async fn needs_record(&self) {
+        self.space.needs_record.notified().await;
+    }
+
+    pub(crate) fn request_record(&self) {
+        self.space.needs_record.notify_waiters();
     }
 
     /// Whether the log may take another segment for appends.
@@ -65,7 +78,12 @@ impl DataDir {
     }
 
     fn measure(&self, state: u64, store: Option<&LayerStore>) -> Option<Sizes> {
-        let mut sizes = Sizes { state, segment: self.reserve.file_bytes()?, ..Sizes::default() };
+        let mut sizes = Sizes {
+            state,
+            segment: self.reserve.file_bytes()?,
+            ring: self.space.ring_bytes.load(Relaxed),
+            ..Sizes::default()
+        };
         for layer in store.map(LayerStore::layers).unwrap_or_default().iter() {
             (sizes.layers, sizes.largest_layer) =
                 (sizes.layers + layer.bytes, sizes.largest_layer.max(layer.bytes));

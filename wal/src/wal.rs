@@ -268,6 +268,7 @@ impl Wal {
             dir.clear_doubt()?;
         }
         dir.size_reserve(segment_bytes);
+        dir.space.ring_bytes.store(ring_bytes, std::sync::atomic::Ordering::Relaxed);
         ring.append(&head.encode(), record.body());
         tracing::info!(dir = %layout.dir.display(), epoch = %start.epoch, start = %start.start, "log opened");
 

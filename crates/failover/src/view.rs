@@ -57,7 +57,7 @@ pub struct NodeView {
     pub disk_full: bool,
     /// Whether it is an RW that cannot reserve more space for its log. It rejects writes, or soon will.
     pub log_cannot_grow: bool,
-    /// Whether its disk budget lacks what it would preallocate as the RW.
+    /// Whether its disk budget lacks about twice what it would preallocate as the RW.
     pub lacks_rw_space: bool,
     /// How long its WAL write or flush in progress has taken.
     pub disk_wait: Duration,
@@ -121,7 +121,7 @@ impl NodeView {
             log_cannot_grow: role == NodeRole::Rw && report.disk_full,
             lacks_rw_space: health
                 .and_then(|health| health.disk)
-                .is_some_and(|disk| disk.exhausted || disk.available_bytes / 2 < report.ring_bytes),
+                .is_some_and(|disk| disk.exhausted || disk.available_bytes / 4 < report.ring_bytes),
             disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
             disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
             disk_latency: health.and_then(|health| health.disk_latency_ms).map(Duration::from_millis),

@@ -46,9 +46,7 @@ async fn lacks(node: &Node) -> Option<String> {
 /// Why an RW rejects writes or cannot commit them. At its memory quota or its disk headroom it stays ready, so that
 /// truncates reach it.
 fn refuses_writes(report: &NodeReport) -> Option<String> {
-    let has_headroom = report.health.as_ref().is_some_and(|health| {
-        health.disk.is_some_and(|disk| disk.exhausted) && health.disk_low_bytes.is_none()
-    });
+    let has_headroom = report.health.as_ref().is_some_and(|health| health.is_at_headroom());
     let blocks_writes =
         |kind| kind == ProblemKind::TooFewReplicas || (kind == ProblemKind::DiskFull && !has_headroom);
     let problem = report.problems().into_iter().find(|problem| blocks_writes(problem.kind))?;

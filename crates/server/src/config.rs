@@ -220,7 +220,7 @@ impl Config {
             "disk_headroom",
             "SIZE|auto|off",
             "Disk space that appends leave free, so that truncates, deletes and retention can empty a full disk\n\n\
-             auto is what new checkpoints and a compaction need, and at most a quarter of the disk.",
+             auto is what new checkpoints and a compaction need.",
         ),
         Setting(
             "scrub_every",

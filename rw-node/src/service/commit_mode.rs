@@ -67,7 +67,10 @@ impl Rw {
             return self.annotate(|annotations| annotations.commit_pinned = true, deadline).await;
         }
         check_change(mode, &list.value, self.tolerance().absent).map_err(|why| refused(&why.to_string()))?;
-        if self.wal.disk_full() {
+        // The new epoch needs a segment. Removals may be waiting for this change (W12).
+        let mut health = Default::default();
+        self.wal.dir().health().report(&mut health);
+        if self.wal.disk_full() && !health.is_at_headroom() {
             return Err(refused("the RW's disk is full"));
         }
         if self.fence.as_ref().is_some_and(|fence| !fence.has_key()) {

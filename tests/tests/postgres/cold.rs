@@ -169,23 +169,6 @@ async fn stale_writes_and_reads_of_removed_rows_still_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn r7_a_query_returns_the_row_of_an_idle_shard_that_is_deleted_meanwhile() {
-    let cluster = Cluster::start(&[PG_LISTEN, ("memory-quota", "1MiB")], &[]).await;
-    cluster.history().waive("SQL clients write the entries");
-    for shards in Vec::from_iter((0..2500).rev().map(|shard| format!("{shard:04}"))).chunks(100) {
-        fill(&cluster, &Vec::from_iter(shards.iter().map(String::as_str)), 0..1, 8).await;
-    }
-    assert!(history(&cluster.rw).await.idle_shards > 100);
-    let mut client = connect(&pg_address(&cluster.rw).await).await;
-    let transaction = client.transaction().await.unwrap();
-    let portal = transaction.bind("SELECT data FROM consensus", &[]).await.unwrap();
-    transaction.query_portal(&portal, 1).await.unwrap();
-    result(&mut session(&cluster.rw).await, "DELETE FROM consensus WHERE shard = '2499'").await;
-    let rows = transaction.query_portal(&portal, 0).await.unwrap();
-    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.get::<_, &[u8]>(0))), [b"       0"; 2499]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_portal_reads_the_files_only_as_far_as_it_is_fetched() {
     const BYTES: u64 = 4_000;
     let cluster = evicting(&[]).await;

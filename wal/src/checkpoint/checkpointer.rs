@@ -93,26 +93,6 @@ impl Drop for Checkpointer {
     }
 }
 
-/// The last two positions at which a checkpoint could have started, oldest first.
-///
-/// The log is deleted only behind two checkpoints, and on a full disk no record may follow a removal. A checkpoint is fuzzy,
-/// so the first of them can hold the current state and start at the earlier position.
-#[derive(Default)]
-struct Starts([Option<Metadata>; 2]);
-
-impl Starts {
-    fn observe(&mut self, now: Option<&Metadata>) {
-        if now.is_some_and(|now| self.0[1].as_ref().is_none_or(|last| last.from != now.from)) {
-            self.0 = [self.0[1].take(), now.cloned()];
-        }
-    }
-
-    /// The first one after the `newest` checkpoint. That excludes those in a log which an RO has since replaced.
-    fn after(&self, newest: Lsn) -> Option<Metadata> {
-        self.0.iter().flatten().find(|start| start.from.lsn > newest).cloned()
-    }
-}
-
 struct Worker {
     dir: Arc<DataDir>,
     log: Arc<ShardLog>,
@@ -124,8 +104,7 @@ impl Worker {
     fn run(&self, shared: &Shared) {
         let mut last_bytes = self.newest_bytes();
         let (mut pause, mut write_error) = (POLL_INTERVAL, None);
-        let (mut starts, mut older) = (Starts::default(), Lsn::ZERO);
-        starts.observe((self.sources.about)().as_ref());
+        let mut older = Lsn::ZERO;
         loop {
             {
                 let mut sleep = shared.sleep.lock();
@@ -139,45 +118,42 @@ impl Worker {
             pause = POLL_INTERVAL;
             self.dir.replenish_reserve();
             self.dir.flush_state_copy();
-            // Read before the listing, so that this shows any checkpoint that an RO has adopted by then.
-            let (budget, now) = (self.dir.update_budget(), (self.sources.about)());
             // A checkpoint may have been quarantined, deleted or fetched since the last round.
-            let listed = list(self.dir.path());
-            if let Ok(checkpoints) = &listed {
+            if let Ok(checkpoints) = list(self.dir.path()) {
                 shared.newest.store(checkpoints.first().map_or(0, |(lsn, _)| lsn.get()), Ordering::Relaxed);
                 older = checkpoints.get(CHECKPOINTS_KEPT - 1).map_or(Lsn::ZERO, |(lsn, _)| *lsn);
             }
             let newest = Lsn::new(shared.newest.load(Ordering::Relaxed));
             let request = *self.dir.checkpoint_request.lock();
-            starts.observe(now.as_ref());
-            let due = match now {
-                Some(now)
-                    if listed.is_ok()
-                        && budget.is_some_and(|(sizes, budget)| {
-                            sizes.wants_checkpoints(&budget, now.history.bytes_between(older, now.from.lsn))
-                        }) =>
-                {
-                    starts.after(newest)
-                }
-                Some(now)
-                    if now.history.bytes_between(newest, now.from.lsn) >= self.log_bytes.max(last_bytes)
-                        || (newest < request && request <= now.from.lsn) =>
-                {
-                    Some(now)
-                }
-                _ => None,
+            let budget = self.dir.update_budget();
+            let frees_space = |now: &Metadata| {
+                let log_bytes = now.history.bytes_between(older, now.from.lsn);
+                budget.is_some_and(|(sizes, budget)| sizes.wants_checkpoints(&budget, log_bytes))
             };
-            match due.map(|metadata| self.checkpoint(&metadata, &shared.stop)) {
-                Some(Ok(Some(info))) => {
-                    shared.newest.store(info.from.lsn.get(), Ordering::Relaxed);
-                    (last_bytes, write_error) = (info.bytes, None);
+            match (self.sources.about)() {
+                // W12: the log is deleted only behind two checkpoints, and no append can follow a removal.
+                Some(metadata) if frees_space(&metadata) && metadata.from.lsn <= newest => {
+                    self.dir.request_record()
                 }
-                Some(Ok(None)) => return,
-                Some(Err(error)) => {
-                    warn!(target: LOG_TARGET, %error, "cannot write a checkpoint; retrying");
-                    (pause, write_error) = (RETRY_INTERVAL, Some(error));
+                Some(metadata)
+                    if frees_space(&metadata)
+                        || metadata.history.bytes_between(newest, metadata.from.lsn)
+                            >= self.log_bytes.max(last_bytes)
+                        || (newest < request && request <= metadata.from.lsn) =>
+                {
+                    match self.checkpoint(&metadata, &shared.stop) {
+                        Ok(Some(info)) => {
+                            shared.newest.store(info.from.lsn.get(), Ordering::Relaxed);
+                            (last_bytes, write_error) = (info.bytes, None);
+                        }
+                        Ok(None) => return,
+                        Err(error) => {
+                            warn!(target: LOG_TARGET, %error, "cannot write a checkpoint; retrying");
+                            (pause, write_error) = (RETRY_INTERVAL, Some(error));
+                        }
+                    }
                 }
-                None => {}
+                _ => {}
             }
             let delete_error = self.delete_obsolete_files().err();
             self.dir.health().set_checkpoint_error(write_error.as_ref().or(delete_error.as_ref()));
@@ -197,6 +173,7 @@ impl Worker {
         let (began, estimate) = (Instant::now(), self.log.checkpoint_bytes());
         let written = write(self.dir.path(), metadata, &self.log, || (self.sources.whole)(), stop)?;
         if let Some(info) = &written {
+            let estimate = estimate.max(self.log.checkpoint_bytes());
             self.dir.space.underestimate.store(info.bytes.saturating_sub(estimate), Ordering::Relaxed);
             info!(target: LOG_TARGET,
                 from = %info.from.lsn, whole = %info.whole, bytes = info.bytes, shards = info.shards,

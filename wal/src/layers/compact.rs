@@ -73,7 +73,7 @@ pub(super) fn lowest(log: &ShardLog, shard: &[u8]) -> (u64, Option<Removal>) {
 
 impl Worker {
     pub(super) fn run_compactions(&self) {
-        let (mut surveyed, mut not_before) = (None, Instant::now());
+        let (mut surveyed, mut ended, mut pause) = (None, Instant::now(), Duration::ZERO);
         while self.sleep(TICK) {
             self.store.sweep();
             let (layers, disk) = (self.store.layers(), *self.store.scratch.budget.lock());
@@ -86,9 +86,12 @@ impl Worker {
                 });
             let is_consistent =
                 || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
-            if !layers.is_empty() && is_due && Instant::now() >= not_before && is_consistent() {
+            // W12: appends wait for the next survey.
+            let has_paused = ended.elapsed() >= if disk.exhausted { pause.min(RETRY) } else { pause };
+            if !layers.is_empty() && is_due && has_paused && is_consistent() {
                 let result = self.compact();
-                not_before = Instant::now() + result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took));
+                (ended, pause) =
+                    (Instant::now(), result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took)));
                 surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
                 self.report(result.map(drop), &self.store.compaction_error);
             }
@@ -116,8 +119,13 @@ impl Worker {
         let (mut groups, took) = (policy::compactions(&usages, disk), began.elapsed());
         // Rewrite the groups with the least live data first: on a nearly full disk, they free space for the others.
         groups.sort_by_key(|group| live_bytes(&usages[group.clone()]));
+        let until = Instant::now() + RETRY.max(survey_pause(took));
         for group in &groups {
             fragments[group.clone()].fill(None);
+            // These rewrites can free little each, so the next survey decides whether they are still needed.
+            if disk.low && Instant::now() > until {
+                continue;
+            }
             let needs_archive = layers[group.clone()].iter().any(|layer| layer.is_offloaded());
             if needs_archive && (is_postponed || !self.wait_for_room()) {
                 is_postponed = true;

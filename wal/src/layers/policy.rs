@@ -160,17 +160,21 @@ impl Usage {
 ///
 /// A group qualifies if over half of its data is removed, or if it has many layers and the result is at least twice the
 /// largest one's live data. That bounds how often an entry is rewritten. On a nearly full disk, a smaller
-/// removed part suffices, and a merged layer fits the headroom (W12).
+/// removed part suffices. A merged layer is small enough for the headroom to hold its replacement (W12).
 pub(super) fn compactions(layers: &[Option<Usage>], disk: DiskStatus) -> Vec<Range<usize>> {
     let (mut groups, mut start) = (Vec::new(), 0);
     let divisor = if disk.exhausted {
-        16
+        256
     } else if disk.low {
         4
     } else {
         2
     };
-    let merged_max = if disk.low { MERGED_BYTES_MAX.min(disk.headroom_bytes / 4) } else { MERGED_BYTES_MAX };
+    let merged_max = match disk.headroom_bytes.saturating_add(disk.available_bytes) {
+        // There is no budget.
+        0 => MERGED_BYTES_MAX,
+        free => MERGED_BYTES_MAX.min(free / 8),
+    };
     while start < layers.len() {
         let (mut sum, mut largest, mut best) = (Usage::default(), 0, None);
         for (count, layer) in (1..=MERGED_MAX).zip(layers[start..].iter().map_while(|layer| *layer)) {
@@ -238,6 +242,9 @@ mod tests {
         (disk.low, disk.headroom_bytes) = (true, 4 << 20);
         assert_eq!(compactions(&[mib(47, 64), mib(48, 64), mib(47, 64)], disk), [0..1, 2..3]);
         disk.exhausted = true;
-        assert_eq!(compactions(&[mib(60, 64), mib(59, 64), mib(1, 3), mib(1, 3)], disk), [1..2, 2..3, 3..4]);
+        assert_eq!(
+            compactions(&[mib(255, 256), mib(63, 64), mib(1, 3), mib(1, 3)], disk),
+            [1..2, 2..3, 3..4]
+        );
     }
 }

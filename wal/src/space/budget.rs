@@ -2,11 +2,10 @@
 
 use headwater_protocol::status::DiskStatus;
 
-/// The headroom covers this many segments, within the bounds below: the log of the removals, and the files for what is
-/// appended to the segments that were already preallocated.
+/// The headroom covers the log of the removals, and the files for the appends to the preallocated log. That is this
+/// many segments up to the size below, but at least two segments and two ring buffers.
 const SLACK_SEGMENTS: u64 = 16;
-const SLACK_SEGMENTS_MIN: u64 = 2;
-const SLACK_BYTES_MAX: u64 = 256 << 20;
+const SLACK_BYTES: u64 = 256 << 20;
 
 /// The sizes that the budget depends on, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
@@ -15,6 +14,7 @@ pub(crate) struct Sizes {
     /// It includes checkpoints that are incomplete or obsolete, because the headroom is there for them.
     pub(crate) free: u64,
     pub(crate) segment: u64,
+    pub(crate) ring: u64,
     /// About the size of a checkpoint of the current state.
     pub(crate) state: u64,
     /// The two checkpoints that are kept, newest first.
@@ -24,12 +24,11 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
-    /// What it takes to replace both checkpoints, and to rewrite a layer.
+    /// What it takes to replace both checkpoints, and to rewrite a layer. A small disk keeps room for one checkpoint.
     fn default_headroom(&self) -> u64 {
-        let slack =
-            (SLACK_SEGMENTS * self.segment).min(SLACK_BYTES_MAX).max(SLACK_SEGMENTS_MIN * self.segment);
+        let slack = (SLACK_SEGMENTS * self.segment).min(SLACK_BYTES).max(2 * (self.segment + self.ring));
         let checkpoints = self.state + self.state.saturating_sub(self.checkpoints[1]);
-        (slack + checkpoints + self.largest_layer).min(self.disk / 4)
+        (slack + checkpoints + self.largest_layer).min((self.disk / 4).max(self.state + self.disk / 16))
     }
 
     /// The budget with this headroom, or else the default.
@@ -47,8 +46,9 @@ impl Sizes {
     /// Whether to replace both checkpoints ahead of time. That frees `log_bytes`, and their removed entries.
     pub(crate) fn wants_checkpoints(&self, budget: &DiskStatus, log_bytes: u64) -> bool {
         let gain = (log_bytes + self.checkpoints[0] + self.checkpoints[1]).saturating_sub(2 * self.state);
-        let gain_min = if budget.exhausted { self.state / 8 } else { 2 * self.state };
-        budget.low && self.state < self.free && gain >= gain_min.max(2 * self.segment)
+        let gain_min =
+            if budget.exhausted { self.state / 8 } else { (2 * self.state).max(budget.available_bytes / 4) };
+        self.state < self.free && gain >= gain_min.max(2 * self.segment)
     }
 }
 
@@ -60,6 +60,7 @@ mod tests {
         disk: 10_000,
         free: 0,
         segment: 1,
+        ring: 4,
         state: 100,
         checkpoints: [90, 70],
         layers: 2000,
@@ -73,7 +74,7 @@ mod tests {
             .map(|it| (it.low, it.exhausted));
         assert_eq!(levels, [(false, false), (true, false), (true, false), (true, true)]);
         assert_eq!(SIZES.budget(None).headroom_bytes, 16 + 100 + 30 + 54);
-        assert_eq!(Sizes { disk: 400, ..SIZES }.budget(None).headroom_bytes, 100);
+        assert_eq!([600, 320].map(|disk| Sizes { disk, ..SIZES }.budget(None).headroom_bytes), [150, 120]);
         assert!(!SIZES.budget(Some(0)).exhausted);
     }
 
@@ -83,7 +84,7 @@ mod tests {
             let sizes = Sizes { free, ..SIZES };
             sizes.wants_checkpoints(&sizes.budget(None), log_bytes)
         };
-        let cases = [(700, 9000), (600, 240), (600, 239), (200, 52), (200, 51), (100, 9000)];
+        let cases = [(9000, 2000), (600, 240), (600, 239), (200, 52), (200, 51), (100, 9000)];
         assert_eq!(cases.map(wants), [false, true, false, true, false, false]);
     }
 }

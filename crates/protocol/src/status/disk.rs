@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::HealthStatus;
+
 /// How much of the disk is left for appends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -15,4 +17,11 @@ pub struct DiskStatus {
     pub low: bool,
     /// No further segment is available.
     pub exhausted: bool,
+}
+
+impl HealthStatus {
+    /// Whether only the headroom is left, and that still has room for a segment.
+    pub fn is_at_headroom(&self) -> bool {
+        self.disk.is_some_and(|disk| disk.exhausted) && self.disk_low_bytes.is_none()
+    }
 }

@@ -2,15 +2,31 @@
 
 use headwater_node::Reply;
 use headwater_protocol::commit::Outcome;
-use headwater_protocol::formats::EPOCH_IDS;
+use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS};
+use headwater_protocol::{Error, Lsn};
 
 use super::{Decided, Write, Writer};
 use crate::write::condition::CommitCondition;
 
+fn committed(lsn: Lsn) -> Reply {
+    Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() })
+}
+
 impl Writer {
+    /// Advances a log of format 3 or later without changing the state: only its first format record has an effect.
+    pub(crate) fn repeat_format(&self, condition: CommitCondition) -> Decided {
+        self.once(condition.into(), |state| {
+            if state.meta_since.is_none() {
+                return Decided::refused(Error::needs_format_3("an empty record"));
+            }
+            let (mut record, stored) = (Write::Format(ENTRY_META).encode(), self.log.memory_bytes());
+            let appended = state.append(Write::Format(ENTRY_META), &mut record, condition, stored, self);
+            appended.map_or_else(Decided::refused, |lsn| Decided::written(committed(lsn), lsn))
+        })
+    }
+
     /// Appends the record of `format`, unless the log has that format. The reply is that of a commit without operations.
     pub(crate) fn upgrade_format(&self, format: u32, condition: CommitCondition) -> Decided {
-        let committed = |lsn| Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() });
         let mut state = self.state.lock();
         if state.refuses {
             return Decided::not_writable();

@@ -401,7 +401,7 @@ impl Cluster {
         } else if self.has_idle_shards() {
             set("memory-quota", idle::MEMORY_QUOTA.into());
             // The disk has 4 GiB, so it counts as nearly full: checkpoints and compaction are early (W12).
-            set("disk-headroom", "3GiB".into());
+            set("disk-headroom", "4095MiB".into());
         }
         if self.outcome.seed >= application::FIRST_SEED {
             set("embedded-read-leases", "on".into());

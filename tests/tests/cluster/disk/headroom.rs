@@ -1,5 +1,7 @@
 //! W12: a disk that the node's own data has filled can be emptied.
 
+use std::time::Duration;
+
 use headwater_client::{Commit, RetentionPolicy};
 use headwater_protocol::Consistency::Strong;
 
@@ -22,8 +24,11 @@ fn disk(dir: &Path, name: &str) -> Option<(SmallDisk, String)> {
 async fn append_until_refused(rw: &Node, prefix: &str, bytes: u64) -> u64 {
     let (rw, mut random, mut written) = (direct(rw).await, fastrand::Rng::with_seed(bytes), 0);
     // The smaller entries use up the last of the space.
-    for size in [3000, 0] {
-        while written < bytes {
+    for (size, attempts) in [(3000, u32::MAX), (0, 200)] {
+        for _ in 0..attempts {
+            if written >= bytes {
+                break;
+            }
             let commit = (0..5).fold(Commit::new(), |commit, shard| {
                 commit.append(
                     &name(&format!("{prefix}{shard}")),
@@ -40,6 +45,13 @@ async fn append_until_refused(rw: &Node, prefix: &str, bytes: u64) -> u64 {
         }
     }
     written
+}
+
+/// Appends until the refusals have outlasted the checkpoints that free the log.
+async fn fill_up(rw: &Node) {
+    while append_until_refused(rw, "rest/", DISK_BYTES).await > 0 {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
 }
 
 /// Appends `bytes`, as the node frees the space for them.
@@ -68,7 +80,7 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
     shown(&cluster.rw, ProblemKind::DiskLow).await;
 
     for round in 0..3 {
-        assert!(append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await < 2 << 20);
+        fill_up(&cluster.rw).await;
         if round == 1 {
             cluster.crash_rw().await;
             append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await;
@@ -92,14 +104,14 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
     drop(cluster);
 }
 
-/// The state does not fit in a checkpoint until it is deleted, and no record follows the deletion.
+/// The disk has no room for two checkpoints until the deletion, which only a restart follows.
 #[tokio::test(flavor = "multi_thread")]
 async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     let dir = tempfile::tempdir().unwrap();
     let Some((_disk, data_dir)) = disk(dir.path(), "rw") else { return };
     let mut cluster = Cluster::start(&[HTTP, ("data-dir", &data_dir)], &[]).await;
     append_all(&cluster.rw, "kept/", 1).await;
-    assert!(append_until_refused(&cluster.rw, "old/", DISK_BYTES).await > DISK_BYTES / 2);
+    assert!(append_until_refused(&cluster.rw, "old/", DISK_BYTES).await > DISK_BYTES / 3);
     // Each start needs a segment.
     for _ in 0..3 {
         cluster.crash_rw().await;
@@ -110,14 +122,17 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     assert_eq!(excuse, Err(ClientError::Refused(Error::DiskFull)));
     let deletion = (0..5).fold(Commit::new(), |commit, shard| commit.delete(&name(&format!("old/{shard}"))));
     _ = rw.commit(&deletion, PATIENCE).await.unwrap();
+    cluster.crash_rw().await;
+    let first_segment = Path::new(&data_dir).join(format!("{:020}.wal", 0));
+    eventually("the log is deleted", async || (!first_segment.exists()).then_some(())).await;
     cleared(&cluster.rw, ProblemKind::DiskFull).await;
 
-    // Recovery also works from the older checkpoint, which starts before the deletion.
+    // Recovery also works from the older checkpoint, through the record that the RW has added.
     cluster.rw.kill();
     fs::write(&headwater_wal::checkpoint::list(data_dir.as_ref()).unwrap()[0].1, "corrupt").unwrap();
     cluster.rw.start().await;
     assert_eq!(cluster.rw.status().await.entries, 5);
-    append_all(&cluster.rw, "new/", DISK_BYTES / 2).await;
+    append_all(&cluster.rw, "new/", DISK_BYTES / 3).await;
     drop(cluster);
 }
 

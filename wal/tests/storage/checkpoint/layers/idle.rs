@@ -165,6 +165,18 @@ fn h11_a_slow_read_restores_no_outdated_head() {
 }
 
 #[test]
+fn r7_a_pin_finds_the_head_of_an_idle_shard_after_its_removal() {
+    let node = limited(tempfile::tempdir().unwrap(), u64::MAX);
+    change(&node, append("s", 0, "old"));
+    evict_all(&node);
+    let pin = node.log.pin(|_| true, |_| true);
+    change(&node, append("s", 1, "new"));
+    change(&node, truncate("s", 1));
+    let (log, read) = pin.evicted_entry(&name("s"), Seqno::ZERO).unwrap();
+    assert_eq!(log.store().unwrap().read(&read).unwrap()[0].0.data, "old");
+}
+
+#[test]
 fn h11_a_checkpoint_with_too_many_heads_loads_within_the_quota() {
     let node = limited(tempfile::tempdir().unwrap(), u64::MAX);
     create(&node, 0..6000);
