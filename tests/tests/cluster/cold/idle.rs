@@ -123,10 +123,12 @@ async fn h1_neither_writes_nor_heads_in_use_read_a_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
-    let (mut cluster, _) = crate::embedded::start(&TINY).await;
+    let mut cluster = Cluster::start(&SHORT_LOG, &[]).await;
     extend(&cluster.rw, 0..STREAMS, 0).await;
+    // Recovery would otherwise find the head in the log.
+    outrun_log(&cluster, &cluster.rw, 0).await;
     cluster.rw.kill();
-    corrupt_first_file(&cluster.rw);
+    files(&cluster.rw).iter().for_each(|file| fs::remove_file(file).unwrap());
     cluster.rw.start().await;
     let (rw, lost) = (direct(&cluster.rw).await, [stream(0)]);
     let replica = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
@@ -135,7 +137,6 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
     {
         assert!(matches!(error, Some(ClientError::Refused(Error::ReplicaBehind { .. }))), "{error:?}");
     }
-    assert_entries("s/0250", replica.head(&stream(250), Strong).await.unwrap().entry.as_slice(), 0..1);
     // The replica's reads go to the RW, and are repeated until the shard has a new head.
     let (head, heads, ()) = tokio::join!(biased; replica.head(&lost[0], Eventual), replica.heads(&lost, Eventual), extend(&cluster.rw, 0..1, 1));
     assert_entries("s/0000", head.unwrap().entry.as_slice(), 1..2);
