@@ -54,7 +54,7 @@ fn report(role: Role) -> NodeReport {
             "keeps_log": true,
             "health": {
                 "memory_bytes": 4096, "staleness_ms": 30, "has_archive": true, "scrubbed_ms_ago": 500,
-                "scrub_corruptions": 2,
+                "scrub_corruptions": 2, "disk": { "available_bytes": 3 },
             },
             "read_lease": { "state": "held", "remaining_ms": 80 },
             "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
