@@ -28,9 +28,12 @@ use crate::receive::Received;
 use crate::record::{AnyRecord, Record, WORD_BYTES};
 use crate::recovered::LogIdentity;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
+use crate::space::Throttle;
 
 /// [`LogCopy::has_room`] is false from this queue size on. The last record may exceed it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The same within the headroom: the smallest segment.
+const THROTTLED_BYTES_MAX: usize = 64 << 10;
 /// Records that no commit waits for are batched for this long, or up to this size.
 const BATCH_WINDOW: Duration = Duration::from_millis(5);
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -59,6 +62,8 @@ struct Queue {
     stopping: bool,
     /// The emptied buffer of an earlier chunk, for reuse.
     spare: Vec<u64>,
+    /// Set while the newest segment is within the headroom (W12).
+    throttle: Option<Throttle>,
 }
 
 struct Shared {
@@ -137,10 +142,16 @@ impl LogCopy {
                 if let Some(marker) = &marker {
                     marker.set(writer.end);
                 }
+                let space_end = writer.space_end;
                 let written = chunks.iter().try_for_each(|chunk| writer.write(chunk));
                 let flushed = written
                     .and_then(|()| writer.files.sync())
                     .map(|()| flush_marker.advance(writer.end, began));
+                // The first segment of an epoch is exempt, so that a failover does not wait.
+                if writer.space_end > space_end {
+                    let is_exempt = chunks.iter().any(|chunk| chunk.ring_bytes > 0);
+                    thread_shared.set_throttle(Throttle::if_exhausted(&writer.dir).filter(|_| !is_exempt));
+                }
                 writer.dir.health().end_write();
                 match flushed {
                     Ok(()) => {}
@@ -162,9 +173,13 @@ impl LogCopy {
         Ok(LogCopy { shared, thread: Some(thread) })
     }
 
-    /// Whether it accepts more records; false while too much is waiting for the disk.
+    /// Whether it accepts more records; false while too much is waiting for the disk, or while that is being emptied.
     pub fn has_room(&self) -> bool {
-        self.shared.queue.lock().bytes < QUEUED_BYTES_MAX
+        let queue = self.shared.queue.lock();
+        match &queue.throttle {
+            None => queue.bytes < QUEUED_BYTES_MAX,
+            Some(throttle) => queue.bytes < THROTTLED_BYTES_MAX && throttle.has_ended(),
+        }
     }
 
     /// Queues the next record, with its words as they appear in the log.
@@ -229,6 +244,14 @@ impl Drop for LogCopy {
 }
 
 impl Shared {
+    fn set_throttle(&self, throttle: Option<Throttle>) {
+        let is_set = throttle.is_some();
+        let was_set = std::mem::replace(&mut self.queue.lock().throttle, throttle).is_some();
+        if is_set && !was_set {
+            tracing::warn!("disk nearly full; replication slows down");
+        }
+    }
+
     /// Waits for a record, and then for more until the window ends, the batch is full or a flush is requested. Returns
     /// `None` once the copy is stopping and the queue is empty.
     fn take(&self, batch_window: Duration) -> Option<VecDeque<Chunk>> {

@@ -91,6 +91,8 @@ pub struct LayerStore {
     cache: Arc<cache::Cache>,
     scratch: Arc<scratch::Scratch>,
     compaction_error: Mutex<Option<String>>,
+    /// How often compaction has freed what it could.
+    pub(crate) compaction_rounds: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
 }

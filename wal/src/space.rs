@@ -1,6 +1,6 @@
 //! The disk budget, which the log, checkpoints and layers of a data directory share (W12).
 //!
-//! The flusher consults it for each segment, and the checkpointer every second.
+//! The log consults it for each segment, and the checkpointer every second.
 
 mod budget;
 
@@ -30,6 +30,8 @@ pub(crate) struct Space {
     /// The ring buffer's size, once this node has been the RW.
     pub(crate) ring_bytes: AtomicU64,
     needs_record: Notify,
+    /// How often the checkpointer has freed what it could.
+    pub(crate) checkpoint_rounds: AtomicU64,
 }
 
 /// The state that the budget is for. A directory outlives its states, and must not keep them in memory.
@@ -40,7 +42,35 @@ struct Subject {
     headroom: Option<u64>,
 }
 
+/// Holds back an RO that has taken a segment from its headroom, until it has had a chance to free space.
+///
+/// Only the RW can refuse appends, and it may free its own space sooner. An RO that fills its disk completely frees none,
+/// because checkpoints and compaction wait for its log.
+pub(crate) struct Throttle {
+    dir: Arc<DataDir>,
+    rounds: (u64, Option<u64>),
+}
+
+impl Throttle {
+    /// `None` if the budget has room for another segment.
+    pub(crate) fn if_exhausted(dir: &Arc<DataDir>) -> Option<Throttle> {
+        (!dir.may_grow()).then(|| Throttle { dir: dir.clone(), rounds: dir.cleanup_rounds() })
+    }
+
+    #[cold]
+    pub(crate) fn has_ended(&self) -> bool {
+        let (checkpoints, compactions) = self.dir.cleanup_rounds();
+        checkpoints != self.rounds.0 && (compactions.is_none() || compactions != self.rounds.1)
+            || self.dir.health().budget().is_none_or(|budget| !budget.exhausted)
+    }
+}
+
 impl DataDir {
+    fn cleanup_rounds(&self) -> (u64, Option<u64>) {
+        let store = self.space.subject.lock().store.upgrade();
+        (self.space.checkpoint_rounds.load(Relaxed), store.map(|store| store.compaction_rounds.load(Relaxed)))
+    }
+
     /// Keeps `headroom` bytes of the disk free, or by default what it takes to free the space of removed entries.
     pub fn set_budget(&self, log: &Arc<ShardLog>, store: Option<&Arc<LayerStore>>, headroom: Option<u64>) {
         let store = store.map(Arc::downgrade).unwrap_or_default();

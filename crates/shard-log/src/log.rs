@@ -288,7 +288,8 @@ impl ShardLog {
     }
 
     fn packed_tombstone(&self, shard: &str) -> Option<Tombstone> {
-        Some(self.packed.read().deleted.get(shard)?.0)
+        let deleted = &self.packed.read().deleted;
+        (deleted.len() > 0).then(|| Some(deleted.get(shard)?.0))?
     }
 
     /// The LSN of the last creation or deletion of a shard. Every listing so far reflects no later one.
@@ -452,8 +453,18 @@ impl ShardLog {
     ) -> Result<bool, Violation> {
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
-        let step = Step::adding(StepKind::Append, name.clone(), seqno, data);
-        self.apply_step((step, meta), lsn, 1, hash, &mut map, &mut names)?;
+        if self.has_evicted() || self.packed_tombstone(name.as_str()).is_some() {
+            let step = Step::adding(StepKind::Append, name.clone(), seqno, data);
+            self.apply_step((step, meta), lsn, 1, hash, &mut map, &mut names)?;
+        } else {
+            // The name is certainly new, which saves the other lookups.
+            if meta.is_none() {
+                self.pins.save(name, 1, || (None, None));
+            }
+            let shard = Shard::new(seqno, data, lsn, meta, Lsn::ZERO);
+            self.count_shard(name, &shard);
+            self.insert(name, shard, hash, &mut map, &mut names);
+        }
         change.applied(lsn);
         Ok(self.watches.note(name))
     }
@@ -483,18 +494,21 @@ impl ShardLog {
     ) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
-        let result = self.change_in(&mut map, hash, &name, |shard| {
-            self.pins.save(&name, 1, || (Some(shard), None));
-            let removal = removals::plan(shard, cut.get(), false, meta);
-            let removed = self.cut(shard, cut, lsn);
-            let removal = removal.filter(|_| removed.is_ok());
-            (removed, removal)
-        });
-        let (removed, count) = match result {
-            Some(Ok(removed)) => removed,
-            Some(Err(head)) => return Err(Violation::PastHead { shard: name, cut, head }),
-            None => return Err(Violation::NeverWritten { shard: name }),
+        let mut idle = None;
+        let Some(shard) = self.shard_mut(&mut map, hash, &name, &mut idle) else {
+            return Err(Violation::NeverWritten { shard: name });
         };
+        self.pins.save(&name, 1, || (Some(shard), None));
+        let removal = removals::plan(shard, cut.get(), false, meta);
+        let (removed, count) = match self.cut(shard, cut, lsn) {
+            Ok(removed) => removed,
+            Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
+        };
+        if let Some(shard) = idle {
+            self.update_idle(&name, *shard, removal);
+        } else if let Some(removal) = removal {
+            map.set_removal(hash, &name, removal);
+        }
         change.applied(lsn);
         let watched = self.watches.note(&name);
         drop((map, change));

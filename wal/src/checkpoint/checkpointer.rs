@@ -156,6 +156,7 @@ impl Worker {
                 _ => {}
             }
             let delete_error = self.delete_obsolete_files().err();
+            self.dir.space.checkpoint_rounds.fetch_add(1, Ordering::Relaxed);
             self.dir.health().set_checkpoint_error(write_error.as_ref().or(delete_error.as_ref()));
             if let Some(error) = delete_error {
                 warn!(target: LOG_TARGET, %error, "cannot delete old segments or checkpoints; retrying");

@@ -95,6 +95,7 @@ impl Worker {
                 surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
                 self.report(result.map(drop), &self.store.compaction_error);
             }
+            self.store.compaction_rounds.fetch_add((has_paused || !is_due).into(), Relaxed);
         }
     }
 

@@ -242,6 +242,7 @@ impl ShardLog {
     }
 
     /// Counts a shard that enters the log.
+    #[inline(always)]
     pub(super) fn count_shard(&self, name: &ShardName, shard: &Shard) {
         self.count(shard.size());
         self.names_memory.fetch_add(name.as_str().len() as u64 + shard.overhead(), Relaxed);
@@ -267,7 +268,12 @@ impl ShardLog {
         change: impl FnOnce(&mut Shard) -> R,
     ) -> Option<R> {
         let hash = hash_of(name.as_str());
-        self.change_in(&mut self.map(hash).write(), hash, name, |shard| (change(shard), None))
+        let (mut map, mut idle) = (self.map(hash).write(), None);
+        let result = change(self.shard_mut(&mut map, hash, name, &mut idle)?);
+        if let Some(shard) = idle {
+            self.update_idle(name, *shard, None);
+        }
+        Some(result)
     }
 
     /// `change` runs under the lock of the totals, so that they never count an entry twice or not at all.

@@ -152,26 +152,25 @@ impl ShardLog {
         (self.idle_shards() > 0).then(|| Some(Box::new(self.packed.read().idle.get(name)?.0)))?
     }
 
-    /// Changes a shard so that it stays idle or active, and stores the removal that `change` returns.
+    /// A shard, for a change that leaves it idle or active. An idle one is copied to `idle`, for [`ShardLog::update_idle`].
     #[inline(always)]
-    pub(super) fn change_in<R>(
+    pub(super) fn shard_mut<'a>(
         &self,
-        map: &mut Map,
+        map: &'a mut Map,
         hash: u64,
         name: &ShardName,
-        change: impl FnOnce(&mut Shard) -> (R, Option<Removal>),
-    ) -> Option<R> {
-        let mut idle: Option<Box<Shard>> = None;
-        let (result, removal) = change(match map.get_mut(hash, name.as_str()) {
-            Some(shard) => shard,
-            None => idle.insert(self.idle_shard(name.as_str())?),
-        });
-        if let Some(shard) = idle {
-            self.packed.write().idle.update(name.as_str(), Some(*shard), removal);
-        } else if let Some(removal) = removal {
-            map.set_removal(hash, name, removal);
-        }
-        Some(result)
+        idle: &'a mut Option<Box<Shard>>,
+    ) -> Option<&'a mut Shard> {
+        map.get_mut(hash, name.as_str()).or_else(move || {
+            *idle = self.idle_shard(name.as_str());
+            idle.as_deref_mut()
+        })
+    }
+
+    /// Stores a changed idle shard, under the lock of its map.
+    #[cold]
+    pub(super) fn update_idle(&self, name: &ShardName, shard: Shard, removal: Option<Removal>) {
+        self.packed.write().idle.update(name.as_str(), Some(shard), removal);
     }
 
     /// Moves a shard to its map if it is idle. [`ShardLog::pack_if_idle`] must then follow under the same locks.

@@ -136,6 +136,26 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     drop(cluster);
 }
 
+/// The RO's disk has room for the live entries, but not for a second of the backlog.
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_an_ro_receives_no_faster_than_it_frees_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
+    fs::write(disk.path().join("ballast"), vec![0; 8 << 20]).unwrap();
+    let cluster = Cluster::start(&[], &[]).await;
+    let (client, shard) = (client(&cluster).await, name("s"));
+    for next in 0..400 {
+        _ = client
+            .commit(&Commit::new().append(&shard, vec![7; 15_000]).truncate(&shard, seqno(next)))
+            .await
+            .unwrap();
+    }
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
+    ro.set("data-dir", data_dir).set("disk-headroom", "3MiB").start().await;
+    cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
+    assert!(ro.log().contains("replication slows down"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn w12_a_removal_commits_although_another_program_has_filled_the_disk() {
     let dir = tempfile::tempdir().unwrap();

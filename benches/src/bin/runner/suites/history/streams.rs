@@ -59,8 +59,13 @@ pub(super) fn main(args: &Args, streams: NonZeroU64) -> Result {
     let args = &Args { shards: streams, entry_bytes: EVENT_BYTES, ..args.clone() };
     let run = Run::new("target/history-streams.jsonl", raw::plain)?;
     let results = run.execute(Some(1), async |run| {
-        let mut store =
-            Store::launch(args, None, &[("memory-quota", &format!("{}MiB", args.quota_mib))]).await?;
+        // Scrubbing would count toward the bytes that are read.
+        let mut store = Store::launch(
+            args,
+            None,
+            &[("memory-quota", &format!("{}MiB", args.quota_mib)), ("scrub-every", "off")],
+        )
+        .await?;
         store.data.entries = streams.get() * EVENTS;
         store.fill(store.data.entries).await?;
         until_quiet(store.cluster.rw()).await;
