@@ -72,18 +72,19 @@ impl Worker {
     }
 
     pub(super) fn run_evictions(&self) {
-        let (pressure, mut last_census) = (&self.store.pressure, ((0, 0), Instant::now()));
+        let (pressure, mut last_census) = (&self.store.pressure, (Default::default(), Instant::now()));
         while !self.is_stopped() {
             let mut result = self.evict_excess();
             pressure.is_urgent.store(false, Relaxed);
             // Recount periodically: an append makes the shard's previous head evictable, which the total
             // memory usage does not show.
-            let (used, began) =
-                ((self.log.memory_bytes(), self.store.written_bytes.load(Relaxed)), Instant::now());
-            // A repaired layer makes its heads evictable.
-            if pressure.kept() > 0 && used != last_census.0 && began >= last_census.1 && result.is_ok() {
+            // A repaired layer, or an archive that is back, also makes heads evictable.
+            let layers =
+                (self.store.written_bytes.load(Relaxed), self.store.offloading.error.lock().is_some());
+            let (inputs, began) = ((self.log.memory_bytes(), layers), Instant::now());
+            if pressure.kept() > 0 && inputs != last_census.0 && began >= last_census.1 && result.is_ok() {
                 self.census();
-                last_census = (used, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));
+                last_census = (inputs, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));
                 result = self.evict_excess();
             }
             if self.report(result, &pressure.error) {
