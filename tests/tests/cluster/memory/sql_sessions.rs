@@ -143,11 +143,13 @@ async fn a_suspended_portal_is_charged_for_what_it_keeps() {
     let (mut client, _) = session(&rw).await;
     let transaction = client.transaction().await.unwrap();
     copy_rows(transaction.client(), (0..2000).map(|seqno| format!("a\t{seqno}\t{seqno:0500}\n"))).await;
-    let (mut portals, mut charged) = (Vec::new(), Vec::new());
+    let mut portals = Vec::new();
     // Each keeps about 1 MiB or nothing: its parameter, the uncommitted rows, and two of those rows.
-    for (column, order, parameter_bytes) in
-        [("shard", "", 1 << 20), ("data", "", 0), ("data", "ORDER BY sequence_number DESC LIMIT 2", 0)]
-    {
+    for (column, order, parameter_bytes, mib) in [
+        ("shard", "", 1 << 20, 1),
+        ("data", "", 0, 1),
+        ("data", "ORDER BY sequence_number DESC LIMIT 2", 0, 0),
+    ] {
         let query = format!("SELECT {column}, $1::bytea FROM consensus WHERE shard = 'a' {order}");
         transaction.batch_execute("SELECT 1").await.unwrap();
         let before = memory(&rw).await.client_bytes;
@@ -155,10 +157,12 @@ async fn a_suspended_portal_is_charged_for_what_it_keeps() {
         assert_eq!(transaction.query_portal(&portal, 1).await.unwrap().len(), 1);
         // The buffers of the messages are free after another round trip.
         transaction.batch_execute("SELECT 1").await.unwrap();
-        charged.push((memory(&rw).await.client_bytes + MIB / 2 - before) / MIB);
+        // The socket's send queue stays charged until the node measures it again.
+        let charged = async || Some((memory(&rw).await.client_bytes + MIB / 2 - before) / MIB);
+        let charged = eventually("the row is freed", async || charged().await.filter(|now| *now <= mib)).await;
+        assert_eq!(charged, mib, "{query}");
         portals.push(portal);
     }
-    assert_eq!(charged, [1, 1, 0]);
     let rest = transaction.query_portal(&portals[2], 0).await.unwrap();
     assert_eq!(
         Vec::from_iter(rest.iter().map(|row| row.get::<_, &[u8]>(0))),
