@@ -209,7 +209,7 @@ impl Cold {
 
     /// Sets the size of the entries that it had as `earlier`. If it has since lost some, that only tightens the bound.
     pub(crate) fn correct(&mut self, earlier: &Cold, data_bytes: u64) {
-        // If an idle shard's head has returned to memory since, this is smaller than `earlier`, or has begun anew.
+        // If an idle shard's head has returned to memory since, this is smaller than `earlier`, or starts after it.
         if !self.is_exact && earlier.seqnos.contains(&self.seqnos.start) {
             self.data_bytes = self.data_bytes.saturating_add(data_bytes).saturating_sub(earlier.data_bytes);
             self.is_exact = self.seqnos.start == earlier.seqnos.start;

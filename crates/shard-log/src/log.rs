@@ -6,6 +6,7 @@ mod pin;
 mod prefetch;
 mod record;
 mod removals;
+mod single;
 mod snapshot;
 
 use std::collections::VecDeque;
@@ -26,7 +27,6 @@ use crate::packed::Packed;
 use crate::prefix_watch::PrefixWatch;
 use crate::receipts::Receipts;
 use crate::shard::{Bounds, Entries, Scan, Shard, Size, Violation};
-use crate::step::{Step, StepKind};
 use crate::store::ColdStore;
 use crate::watch::{Watch, Watches};
 use busy::Busy;
@@ -400,75 +400,6 @@ impl ShardLog {
             .fold(shards, u64::wrapping_add)
     }
 
-    #[inline]
-    fn apply_change(&self, change: Change, lsn: Lsn, meta: PackedMeta) -> Result<Applied, Violation> {
-        match change {
-            Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn, meta),
-            Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn, meta),
-        }
-    }
-
-    fn append(
-        &self,
-        name: ShardName,
-        seqno: Seqno,
-        data: Bytes,
-        lsn: Lsn,
-        meta: PackedMeta,
-    ) -> Result<Applied, Violation> {
-        let hash = hash_of(name.as_str());
-        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
-        let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
-            if meta.is_none() {
-                self.pins.save(&name, 1, || (Some(shard), None));
-            }
-            match shard.append(seqno, data, lsn, meta) {
-                Ok(size) => self.count(size),
-                Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
-            }
-            change.applied(lsn);
-            let watched = self.watches.note(&name);
-            drop((map, change));
-            watched
-        } else {
-            drop((map, change));
-            self.activate(&name, seqno, data, lsn, meta, hash)?
-        };
-        if watched {
-            self.watches.wake(&name);
-        }
-        Ok(Applied { removed: 0 })
-    }
-
-    /// Appends to a shard that was new or idle a moment ago, and says whether any is watched.
-    #[inline(never)]
-    fn activate(
-        &self,
-        name: &ShardName,
-        seqno: Seqno,
-        data: Bytes,
-        lsn: Lsn,
-        meta: PackedMeta,
-        hash: u64,
-    ) -> Result<bool, Violation> {
-        let (mut names, mut change, mut map) =
-            (self.names.write(), self.begin_change(), self.map(hash).write());
-        if self.has_evicted() || self.packed_tombstone(name.as_str()).is_some() {
-            let step = Step::adding(StepKind::Append, name.clone(), seqno, data);
-            self.apply_step((step, meta), lsn, 1, hash, &mut map, &mut names)?;
-        } else {
-            // The name is certainly new, which saves the other lookups.
-            if meta.is_none() {
-                self.pins.save(name, 1, || (None, None));
-            }
-            let shard = Shard::new(seqno, data, lsn, meta, Lsn::ZERO);
-            self.count_shard(name, &shard);
-            self.insert(name, shard, hash, &mut map, &mut names);
-        }
-        change.applied(lsn);
-        Ok(self.watches.note(name))
-    }
-
     /// Adds a shard. The caller holds both locks, so no reader finds the shard without its name, or the reverse.
     fn insert(&self, name: &ShardName, shard: Shard, hash: u64, map: &mut Map, names: &mut Names) {
         self.created.fetch_max(shard.bounds().lsn.get(), Ordering::Relaxed);
@@ -483,40 +414,6 @@ impl ShardLog {
             self.names_memory.fetch_sub(tombstone_memory(name), Ordering::Relaxed);
             removal.into_iter().for_each(|removal| map.set_removal(hash, name, removal));
         }
-    }
-
-    fn truncate(
-        &self,
-        name: ShardName,
-        cut: Seqno,
-        lsn: Lsn,
-        meta: PackedMeta,
-    ) -> Result<Applied, Violation> {
-        let hash = hash_of(name.as_str());
-        let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
-        let mut idle = None;
-        let Some(shard) = self.shard_mut(&mut map, hash, &name, &mut idle) else {
-            return Err(Violation::NeverWritten { shard: name });
-        };
-        self.pins.save(&name, 1, || (Some(shard), None));
-        let removal = removals::plan(shard, cut.get(), false, meta);
-        let (removed, count) = match self.cut(shard, cut, lsn) {
-            Ok(removed) => removed,
-            Err(head) => return Err(Violation::PastHead { shard: name, cut, head }),
-        };
-        if let Some(shard) = idle {
-            self.update_idle(&name, *shard, removal);
-        } else if let Some(removal) = removal {
-            map.set_removal(hash, &name, removal);
-        }
-        change.applied(lsn);
-        let watched = self.watches.note(&name);
-        drop((map, change));
-        if watched {
-            self.watches.wake(&name);
-        }
-        free(removed.len(), removed);
-        Ok(Applied { removed: count })
     }
 
     /// Whether the shard or its tombstone is at `lsn` or later. For the applying thread.
