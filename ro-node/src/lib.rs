@@ -143,6 +143,9 @@ pub fn run(
     // A log that has reached a later epoch is no longer in doubt.
     let doubt = durable.as_ref().map(|durable| durable.dir.doubt()).transpose()?.flatten();
     *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
+    if let Some(identity) = &identity {
+        state.recent.attach(state.dir.as_deref(), identity, None, initial.applied);
+    }
     let state = Arc::new(state);
     state.link_info.lock().commit =
         durable.as_ref().map(|durable| durable.dir.quorum_commit()).transpose()?.flatten();

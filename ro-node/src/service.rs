@@ -21,6 +21,7 @@ use headwater_protocol::status::{
 };
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use headwater_security::Wire;
+use headwater_shard_log::feed::WalSource;
 use headwater_shard_log::{AsyncLog, ShardLog};
 use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::flushing_is_off;
@@ -127,6 +128,10 @@ impl FeedSource for Ro {
 
     fn position(&self) -> Option<Lsn> {
         self.state.positions.consistent()
+    }
+
+    fn wal(&self) -> Option<Arc<dyn WalSource>> {
+        Some(self.state.recent.clone())
     }
 
     fn update(&self, lineage: &mut Lineage) {

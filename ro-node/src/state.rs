@@ -18,7 +18,7 @@ use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_storage::Storage;
-use headwater_wal::{DataDir, FileError, LogIdentity, Received};
+use headwater_wal::{DataDir, FileError, LogIdentity, Received, RecentLog};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -37,6 +37,7 @@ pub(crate) struct State {
     pub(crate) identity: Mutex<Option<LogIdentity>>,
     pub(crate) dir: Option<Arc<DataDir>>,
     pub(crate) storage: Storage,
+    pub(crate) recent: Arc<RecentLog>,
     /// F20. Other nodes, of any version, treat a non-voter as an RO without a log.
     pub(crate) is_voter: bool,
     pub(crate) commit_setting: Option<CommitMode>,
@@ -101,6 +102,7 @@ impl State {
             identity: Mutex::new(initial.kept.as_ref().and_then(|kept| kept.identity.clone())),
             dir: initial.kept.as_ref().map(|kept| kept.dir.clone()),
             storage: Storage::of(&initial.log),
+            recent: Arc::default(),
             is_voter: initial.kept.is_some(),
             commit_setting: None,
             control: Control::new(pledge, position),

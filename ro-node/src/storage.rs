@@ -10,7 +10,7 @@ use headwater_protocol::Lsn;
 use headwater_storage::{LogPrefix, Role, Running};
 use headwater_wal::checkpoint::Metadata;
 use headwater_wal::layers::Progress;
-use headwater_wal::{FileError, OpenError};
+use headwater_wal::{FileError, OpenError, RecentLog};
 
 use crate::state::State;
 
@@ -45,6 +45,10 @@ pub(crate) fn progress(state: &State) -> Progress {
 impl Role for RoLog {
     fn is_rw(&self) -> bool {
         false
+    }
+
+    fn recent(&self) -> &RecentLog {
+        &self.state.recent
     }
 
     fn progress(&self) -> Option<Progress> {

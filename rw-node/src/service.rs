@@ -22,6 +22,7 @@ use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role, Tolerance};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
+use headwater_shard_log::feed::WalSource;
 use headwater_shard_log::{AsyncLog, ShardLog};
 use headwater_storage::Storage;
 use headwater_wal::{Wal, flushing_is_off};
@@ -162,6 +163,10 @@ impl FeedSource for Rw {
 
     fn position(&self) -> Option<Lsn> {
         Some(self.committer.visible().get())
+    }
+
+    fn wal(&self) -> Option<Arc<dyn WalSource>> {
+        Some(self.committer.recent.clone())
     }
 
     fn update(&self, lineage: &mut Lineage) {

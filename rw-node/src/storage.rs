@@ -8,7 +8,7 @@ use headwater_protocol::Lsn;
 use headwater_storage::{LogPrefix, Role};
 use headwater_wal::checkpoint::Metadata;
 use headwater_wal::layers::Progress;
-use headwater_wal::{FileError, Wal};
+use headwater_wal::{FileError, RecentLog, Wal};
 
 use crate::service::Rw;
 use crate::write::commit::Committer;
@@ -48,6 +48,10 @@ impl RwLog {
 impl Role for RwLog {
     fn is_rw(&self) -> bool {
         true
+    }
+
+    fn recent(&self) -> &RecentLog {
+        &self.committer.recent
     }
 
     fn progress(&self) -> Option<Progress> {

@@ -105,6 +105,11 @@ impl Ring {
         Ring { memory, start, reserved: at_start(), appended: at_start() }
     }
 
+    /// Its memory, and its first word in that.
+    pub(crate) fn place(&self) -> (&Words, usize) {
+        (&self.memory.words, self.memory.first_word)
+    }
+
     /// Its size in bytes.
     pub fn bytes(&self) -> u64 {
         self.memory.bytes()

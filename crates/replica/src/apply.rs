@@ -11,7 +11,7 @@ use headwater_protocol::replication::ReplicationPosition;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, Violation};
 use headwater_timestamp::Layout;
-use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, Record, Unverified};
+use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, RecentLog, Record, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
@@ -59,6 +59,7 @@ pub struct Applier {
     table: Option<Arc<ReceivedTable>>,
     quota: Quota,
     selection: Option<Selection>,
+    recent: Option<Arc<RecentLog>>,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -153,12 +154,18 @@ impl Applier {
             table: None,
             quota,
             selection: None,
+            recent: None,
         }
     }
 
     /// Enforces the bounds of `memory`.
     pub fn with_memory(self, memory: impl Budget + 'static) -> Applier {
         Applier { quota: Quota::new(memory, self.quota.pending), ..self }
+    }
+
+    /// Reports the applied records to `recent`.
+    pub fn with_recent(self, recent: Arc<RecentLog>) -> Applier {
+        Applier { recent: Some(recent), ..self }
     }
 
     /// Keeps only `selection` of the state.
@@ -261,6 +268,9 @@ impl Applier {
             apply(received, log, self.consistency_point, self.selection.as_ref())?;
             self.held.applied = last;
             moved = true;
+        }
+        if let Some(recent) = self.recent.as_ref().filter(|_| moved) {
+            recent.applied(self.held.applied);
         }
         self.quota.end(log, moved);
         Ok(moved)

@@ -8,7 +8,7 @@ use headwater_protocol::feed::Cursor;
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Served, ShardName};
 
-use crate::feed::{Effort, Meter, Reader, Sorted};
+use crate::feed::{Effort, Meter, Reader, Sorted, WalSource};
 use crate::{Bounds, ColdStore, LogFormat, Pin, PrefixWatch, Shard, ShardLog, View, ViewScope, Watch, Whole};
 
 /// A [`ShardLog`] without the methods that block during a long commit. Shards and names are readable only through a
@@ -139,8 +139,9 @@ impl AsyncLog {
         prefixes: Vec<String>,
         watches: Vec<PrefixWatch>,
         cursor: Cursor,
+        wal: Option<Arc<dyn WalSource>>,
     ) -> FeedReader {
-        FeedReader(Reader::new(self.0.clone(), prefixes, watches, cursor))
+        FeedReader(Reader::new(self.0.clone(), prefixes, watches, cursor).with_wal(wal))
     }
 
     /// A handle that does not keep the state in memory.

@@ -1,8 +1,11 @@
 //! Reads the changes under a prefix in commit order. `docs/feed.md` has the O rules.
 //!
-//! Memory and layers are both ordered by shard, and writers maintain no other index. A [`Reader`] therefore collects
-//! the changes of an LSN range in a [`Window`], and sorts them.
+//! A [`Reader`] has two sources. The WAL has every recent change in order, but those of all prefixes. The state is ordered by
+//! shard and lacks what was removed; a [`Window`] sorts the changes that it has of an LSN range. The reader takes the cheaper
+//! source wherever both give the same result.
 
+mod records;
+mod schedule;
 mod walk;
 mod window;
 
@@ -16,14 +19,18 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::log::free;
 use crate::{PrefixWatch, ShardLog};
+pub use records::{Records, WalSource};
+use schedule::{Due, Schedule};
 use walk::Walk;
 pub use window::{Meter, Window, change_memory, changes_memory};
 
-/// A read of more shards or entries is [long](Effort::Long).
+/// A read of more shards, entries or bytes of the WAL is not [short](Effort::Short).
 const SHORT_SHARDS: u64 = 256;
 const SHORT_ENTRIES: u64 = 1024;
-/// The most shards that a reader remembers to visit again.
-const BEHIND_MAX: usize = 100_000;
+const SHORT_WAL_BYTES: u64 = 128 << 10;
+/// The WAL is the cheaper source from this many shards on, unless it has more than these bytes for each.
+const WAL_SHARDS_MIN: u64 = 1024;
+const WAL_BYTES_PER_SHARD: u64 = 16 << 10;
 
 /// What a read takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +42,8 @@ pub enum Effort {
     Long,
     /// It also reads layers.
     Disk,
+    /// It reads the WAL, possibly from the disk. A small window is as efficient as a large one.
+    Wal,
 }
 
 /// The result of one read.
@@ -59,13 +68,15 @@ impl Drop for Sorted {
 
 /// One feed's progress through a log.
 ///
-/// Invariant: a shard that has changed after `cursor` is noted in `watches`, or is in `behind`, or that is `None`.
+/// Invariant: a shard that has changed after `cursor` is noted in `watches`, or was added to `schedule`, or that is `None`.
+/// Entries up to the end of `cold` do not count, because layers provide them.
 pub struct Reader {
     log: Arc<ShardLog>,
     prefixes: Vec<String>,
     watches: Vec<PrefixWatch>,
     cursor: Cursor,
-    behind: Option<Vec<ShardName>>,
+    schedule: Option<Schedule>,
+    wal: Option<Arc<dyn WalSource>>,
     /// Bounds on the LSNs of the entries that must come from layers, as the last read found them.
     cold: Option<RangeInclusive<Lsn>>,
     /// What the next read takes at least.
@@ -87,18 +98,27 @@ impl Reader {
         watches: Vec<PrefixWatch>,
         cursor: Cursor,
     ) -> Reader {
-        Reader { log, prefixes, watches, cursor, behind: None, cold: None, effort: Effort::Long }
+        Reader { log, prefixes, watches, cursor, schedule: None, wal: None, cold: None, effort: Effort::Long }
+    }
+
+    /// Lets it read recent changes from `wal`. Call it before the first read.
+    #[must_use]
+    pub fn with_wal(mut self, wal: Option<Arc<dyn WalSource>>) -> Reader {
+        if let Some(lsn) = wal.as_ref().and_then(|wal| wal.before_time(self.cursor.since_ms)) {
+            self.skip_to(lsn);
+        }
+        Reader { wal, ..self }
     }
 
     /// The watches to wait for before the next read, if it has read all other changes.
     pub fn idle_watches(&self) -> Option<&[PrefixWatch]> {
-        (self.effort == Effort::Short && self.behind.as_ref()?.is_empty()).then_some(&self.watches)
+        (self.effort == Effort::Short && self.scheduled() == 0).then_some(&self.watches)
     }
 
     /// What the next read takes.
     pub fn effort(&self) -> Effort {
-        let behind = self.behind.as_ref().map_or(u64::MAX, |names| names.len() as u64);
-        let shards = self.watches.iter().map(PrefixWatch::waiting).fold(behind, u64::saturating_add);
+        let shards =
+            self.watches.iter().map(PrefixWatch::waiting).fold(self.scheduled(), u64::saturating_add);
         if self.effort == Effort::Short && shards > SHORT_SHARDS { Effort::Long } else { self.effort }
     }
 
@@ -113,42 +133,142 @@ impl Reader {
     /// Reads the next changes, with about `memory_max` unless one commit needs more. `None` means that it takes more than
     /// `effort`. The log must be consistent and in format 3. After an error, the reader has not advanced.
     pub fn read(&mut self, effort: Effort, memory_max: u64, meter: Meter<'_>) -> io::Result<Option<Sorted>> {
+        if self.effort == Effort::Wal {
+            return self.read_wal(effort, memory_max, meter);
+        }
         // O1: read before the notes, so that they include every change up to it.
-        let end = self.log.feed_end().unwrap_or_default();
+        let end = self.end();
+        if self.idle_watches().is_some() {
+            let first = self.watches.iter().map(PrefixWatch::first_lsn).min().unwrap_or_default();
+            self.skip_to(end.min(Lsn::new(first.get().saturating_sub(1))));
+        }
         self.take_notes();
-        if effort == Effort::Short
-            && self.behind.as_ref().is_none_or(|names| names.len() as u64 > SHORT_SHARDS)
-        {
+        if effort == Effort::Short && self.scheduled() > SHORT_SHARDS {
             return Ok(None);
         }
-        let mut window = Window::new(self.cursor.clone(), end, memory_max, meter);
-        let store = self.log.store().filter(|_| effort == Effort::Disk);
-        let layers = store.zip(self.cold.as_ref()).filter(|_| self.cursor.lsn > Lsn::ZERO);
-        if let Some((store, cold)) = layers {
-            window.end_at(*cold.end());
-            store.collect(&self.log, &self.prefixes, *cold.start(), &mut window)?;
+        if self.is_wal_cheaper(end) {
+            self.effort = Effort::Wal;
+            return Ok(None);
         }
-        // O3: the walk comes last, so it finds the removal of every entry that the layers did not provide.
-        let mut walk = Walk::new(&self.log, store, layers.is_none(), end, window);
+        match self.read_state(effort, end, memory_max, meter)? {
+            None if self.effort == Effort::Wal => self.read_wal(effort, memory_max, meter),
+            sorted => Ok(sorted),
+        }
+    }
+
+    /// It waits for a change in progress.
+    fn end(&self) -> Lsn {
+        self.log.feed_end().unwrap_or_default()
+    }
+
+    /// An upper bound on the number of shards to visit, without those that are only noted.
+    fn scheduled(&self) -> u64 {
+        self.schedule.as_ref().filter(|schedule| schedule.is_complete()).map_or(u64::MAX, Schedule::len)
+    }
+
+    fn skip_to(&mut self, lsn: Lsn) {
+        if lsn > self.cursor.lsn && self.cursor.lsn > Lsn::ZERO {
+            (self.cursor.lsn, self.cursor.step) = (lsn, u16::MAX);
+        }
+    }
+
+    /// The feed needs nothing of the records that end by this LSN.
+    fn passed(&self) -> Lsn {
+        Lsn::new(self.cursor.lsn.get().saturating_sub(self.cursor.precedes_lsn(self.cursor.lsn).into()))
+    }
+
+    /// The size of the WAL from the cursor to `end`, if the node has all of that.
+    fn wal_bytes(&self, end: Lsn) -> Option<u64> {
+        self.wal.as_ref().filter(|_| self.cursor.lsn > Lsn::ZERO)?.bytes_between(self.passed(), end)
+    }
+
+    fn is_wal_cheaper(&self, end: Lsn) -> bool {
+        let may_be_wide = self.scheduled() >= WAL_SHARDS_MIN || self.cold.is_some();
+        let Some(bytes) = may_be_wide.then(|| self.wal_bytes(end)).flatten() else { return false };
+        let mut missing = (bytes / WAL_BYTES_PER_SHARD).max(WAL_SHARDS_MIN);
+        for prefix in &self.prefixes {
+            let (mut names, mut more) = (Vec::new(), true);
+            while more && missing > 0 {
+                (names, more) = self.log.names(prefix, names.last().map(ShardName::as_str), walk::SLICE);
+                missing = missing.saturating_sub(names.len() as u64);
+            }
+        }
+        missing == 0
+    }
+
+    fn read_wal(&mut self, effort: Effort, memory_max: u64, meter: Meter<'_>) -> io::Result<Option<Sorted>> {
+        // Cleared before the end is read, so that the notes keep every later change.
+        self.watches.iter().for_each(PrefixWatch::clear);
+        (self.schedule, self.cold) = (None, None);
+        let (end, may_block) = (self.end(), matches!(effort, Effort::Wal | Effort::Disk));
+        let Some((wal, bytes)) = self.wal.as_ref().zip(self.wal_bytes(end)) else {
+            self.effort = Effort::Long;
+            return Ok(None);
+        };
+        let window = Window::new(self.cursor.clone(), end, memory_max, meter);
+        let mut records = Records::new(&self.log, &self.prefixes, window, self.passed());
+        if may_block || bytes <= SHORT_WAL_BYTES {
+            wal.read(&mut records, may_block)?;
+        }
+        let (passed, mut window) = (records.passed(), records.window);
+        if passed == self.passed() && passed < end {
+            return Ok(None);
+        }
+        window.end_at(passed);
+        window.reserve(0)?;
+        let meta_since = self.log.features().meta_since.unwrap_or_default();
+        let mut sorted = window.finish(meta_since, self.cursor.accepted.max(meta_since));
+        sorted.end.seen = self.cursor.seen;
+        self.cursor = sorted.end.clone();
+        if self.cursor.lsn >= end {
+            (self.schedule, self.effort) = (Some(Schedule::new()), Effort::Short);
+        }
+        Ok(Some(sorted))
+    }
+
+    fn read_state(
+        &mut self,
+        effort: Effort,
+        end: Lsn,
+        memory_max: u64,
+        meter: Meter<'_>,
+    ) -> io::Result<Option<Sorted>> {
+        let (log, mut window) = (self.log.clone(), Window::new(self.cursor.clone(), end, memory_max, meter));
+        window.end_at(self.schedule.as_ref().map_or(end, Schedule::end));
+        let store = log.store().filter(|_| effort == Effort::Disk);
+        let layers = self.cold.clone().filter(|_| self.cursor.lsn > Lsn::ZERO);
+        match (&layers, store) {
+            (Some(cold), Some(store)) => {
+                window.end_at(*cold.end());
+                store.collect(&log, &self.prefixes, *cold.start(), &mut window)?;
+                // O3: the walk comes last, so it finds the removal of every entry that the layers did not provide.
+                self.take_notes();
+            }
+            (Some(_), None) => self.schedule = None,
+            (None, _) => {}
+        }
+        let layers = layers.filter(|_| store.is_some());
+        let mut walk =
+            Walk::new(&log, store, layers.as_ref().map(|cold| *cold.end()), end, window, memory_max);
+        walk.has_wal = self.wal_bytes(end).is_some();
         if effort == Effort::Short {
             walk.entries_left = SHORT_ENTRIES;
         }
-        match &self.behind {
-            Some(names) => names.iter().try_for_each(|name| walk.visit(name))?,
-            None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix))?,
+        let visited = match &self.schedule {
+            Some(schedule) => walk.visit_due(schedule)?,
+            None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix)).map(|()| 0)?,
+        };
+        if walk.needs_wal {
+            self.effort = Effort::Wal;
+            return Ok(None);
         }
-        let cold = walk.cold_lsns();
-        let mut sorted = walk.finish().map(|(sorted, newer)| {
-            self.cursor = sorted.end.clone();
-            if self.cursor.lsn >= end {
-                self.behind = Some(newer);
-            }
-            sorted
-        });
+        // Only a walk of all shards knows where the evicted entries start.
+        let first = if self.schedule.is_none() { walk.first_lsn } else { self.cursor.lsn };
+        let cold = layers.map(|cold| *cold.end()).or(walk.last_cold).map(|last| first.min(last)..=last);
+        let sorted = walk.finish().map(|(sorted, due)| self.advance(sorted, due, visited, memory_max));
         if sorted.is_none() && effort == Effort::Disk && store.is_none() {
             return Err(crate::not_loaded());
         }
-        self.behind.take_if(|names| names.len() > BEHIND_MAX);
         self.cold = cold.filter(|cold| self.cursor.precedes_lsn(*cold.end()));
         self.effort = match &sorted {
             Some(_) if self.cursor.lsn >= end && self.cold.is_none() => Effort::Short,
@@ -156,26 +276,34 @@ impl Reader {
             None if self.cold.is_none() && effort == Effort::Short => Effort::Long,
             _ => Effort::Disk,
         };
-        if let Some(sorted) = &mut sorted {
-            sorted.memory +=
-                self.behind.iter().flatten().map(|name| 64 + name.as_str().len() as u64).sum::<u64>();
-        }
         Ok(sorted)
+    }
+
+    /// Moves past a window from the state. Its walk has visited the first `visited` scheduled shards, and found `due`.
+    fn advance(&mut self, mut sorted: Sorted, due: Schedule, visited: u64, memory_max: u64) -> Sorted {
+        // A feed from the beginning that has delivered nothing can as well start after the walk.
+        if self.cursor == Cursor::default() && sorted.changes.is_empty() && sorted.gap.take().is_some() {
+            sorted.end.accepted = self.end();
+        }
+        let was_ordered = std::mem::replace(&mut self.cursor, sorted.end.clone()).lsn > Lsn::ZERO;
+        let mut schedule = self.schedule.take().unwrap_or_else(Schedule::new);
+        schedule.replace_first(visited, due, self.cursor.lsn, memory_max);
+        self.schedule = Some(schedule).filter(|schedule| was_ordered && schedule.end() > self.cursor.lsn);
+        sorted.memory += self.schedule.as_ref().map_or(0, |schedule| schedule.memory);
+        sorted
     }
 
     fn take_notes(&mut self) {
         for watch in &self.watches {
-            match &mut self.behind {
-                Some(names) => match watch.take(usize::MAX) {
-                    Some(noted) => names.extend(noted),
-                    None => self.behind = None,
+            match &mut self.schedule {
+                Some(schedule) => match watch.take(usize::MAX) {
+                    Some(noted) => noted.into_iter().for_each(|name| schedule.add(Due::now(name), u64::MAX)),
+                    None => self.schedule = None,
                 },
                 None => watch.clear(),
             }
         }
-        if let Some(names) = &mut self.behind {
-            names.sort_unstable();
-            names.dedup();
-        }
+        // O1: a commit is noted before it locks its shards. A walk that overtook it would miss it for good.
+        drop(self.log.snapshot());
     }
 }

@@ -203,7 +203,7 @@ impl ShardLog {
             self.pack_if_idle(&name, hash, &mut map, &mut names);
         }
         change.applied(lsn);
-        let watched = self.watches.note(&name);
+        let watched = self.watches.note(&name, lsn);
         drop((map, change, names));
         if let Some(replaced) = &replaced {
             self.uncount_shard(&name, replaced);

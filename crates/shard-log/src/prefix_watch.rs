@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -36,7 +36,7 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
-    pub(crate) fn note(&self, shard: &ShardName) {
+    pub(crate) fn note(&self, shard: &ShardName, lsn: Lsn) {
         // Every prefix of the name that has not been visited is a prefix of `rest`.
         let mut rest = shard.as_str().as_bytes();
         while let Some((prefix, group)) =
@@ -47,7 +47,7 @@ impl Prefixes {
                 rest = &rest[..common];
                 continue;
             }
-            if group.backlog.lock().note(shard) {
+            if group.backlog.lock().note(shard, lsn) {
                 group.notify.notify_waiters();
             }
             let Some(shorter) = common.checked_sub(1) else { return };
@@ -109,6 +109,11 @@ impl PrefixWatch {
         Some(names)
     }
 
+    /// No change that is waiting has a lower LSN.
+    pub(crate) fn first_lsn(&self) -> Lsn {
+        self.group.backlog.lock().first_lsn(self.id)
+    }
+
     /// Forgets the changes so far.
     pub(crate) fn clear(&self) {
         self.group.backlog.lock().clear(self.id);
@@ -130,7 +135,7 @@ impl PrefixWatch {
 mod tests {
     use std::collections::BTreeSet;
 
-    use headwater_protocol::{Lsn, Seqno};
+    use headwater_protocol::Seqno;
 
     use super::*;
     use crate::{ShardLog, Step, StepKind};
@@ -198,7 +203,7 @@ mod tests {
                             (0..=random(3)).map(|_| ['a', 'b', 'é'][random(3)]),
                         )));
                     }
-                    watches.plan_notes(&steps).write();
+                    watches.plan_notes(&steps, Lsn::ZERO).write(Lsn::ZERO);
                     for (_, prefix, _, changed) in &mut open {
                         let names = steps.iter().map(|step| step.shard.clone());
                         changed.extend(names.filter(|name| name.as_str().starts_with(&**prefix)));

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dashmap::DashMap;
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -61,22 +61,22 @@ impl Watches {
     /// Tells the prefix watches that `shard` changes, and returns [`Watches::any`]. Call it under the shard's
     /// lock, so that a snapshot finds either the change and the note, or neither.
     #[inline]
-    pub(crate) fn note(&self, shard: &ShardName) -> bool {
+    pub(crate) fn note(&self, shard: &ShardName, lsn: Lsn) -> bool {
         let any = self.any();
         if any {
-            self.note_prefixes(shard);
+            self.note_prefixes(shard, lsn);
         }
         any
     }
 
     #[inline(never)]
-    fn note_prefixes(&self, shard: &ShardName) {
-        self.prefixes.lock().note(shard);
+    fn note_prefixes(&self, shard: &ShardName, lsn: Lsn) {
+        self.prefixes.lock().note(shard, lsn);
     }
 
     /// Finds the prefix watches that a commit affects. Call it while no snapshot can be taken.
-    pub(crate) fn plan_notes<'a>(&self, steps: &'a [Step]) -> Notes<'a> {
-        if self.any() { Notes::plan(&self.prefixes, steps) } else { Notes::default() }
+    pub(crate) fn plan_notes<'a>(&self, steps: &'a [Step], lsn: Lsn) -> Notes<'a> {
+        if self.any() { Notes::plan(&self.prefixes, steps, lsn) } else { Notes::default() }
     }
 
     /// Whether any shard is watched. To be asked under the lock of the shard that changes: a watcher that reads the

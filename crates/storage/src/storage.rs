@@ -9,7 +9,7 @@ use headwater_protocol::status::HistoryStatus;
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{Checkpointer, Metadata, Sources};
 use headwater_wal::layers::{self, LayerStore, Maintenance, Progress, Worker};
-use headwater_wal::{DataDir, FileError, OpenError};
+use headwater_wal::{DataDir, FileError, OpenError, RecentLog};
 
 use crate::{LogPrefix, Sender, Upkeep};
 
@@ -17,6 +17,9 @@ use crate::{LogPrefix, Sender, Upkeep};
 pub trait Role: Send + Sync + 'static {
     /// Whether the node is the RW, which alone rewrites and scrubs offloaded layers (A3).
     fn is_rw(&self) -> bool;
+
+    /// The log that feeds read.
+    fn recent(&self) -> &RecentLog;
 
     /// The state's positions. `None` while it may have uncommitted records.
     fn progress(&self) -> Option<Progress>;
@@ -96,9 +99,13 @@ impl Storage {
             let sources = Sources {
                 about: Box::new(move || start.checkpoint_start()),
                 whole: Box::new(move || newest.newest()),
-                recycle: Box::new(move |before| delete.delete_log(before)),
+                recycle: Box::new(move |before| {
+                    delete.recent().start_at(before);
+                    delete.delete_log(before)
+                }),
             };
             let log_bytes = host.common.checkpoint_bytes.as_u64();
+            role.recent().set_window(log_bytes);
             running.checkpointer =
                 Some(Checkpointer::spawn(dir.clone(), self.log.clone(), log_bytes, sources)?);
         }

@@ -35,7 +35,7 @@ use headwater_node::{EXIT_FAULT, Stop};
 use headwater_protocol::{CommitMode, Error, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Position, Table};
-use headwater_wal::Wal;
+use headwater_wal::{RecentLog, Wal};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug_span, error};
@@ -90,6 +90,7 @@ pub(crate) struct Committer {
     /// Set when requests must stop waiting for ROs, because the role is ending.
     waits_aborted: Stop,
     pub(crate) wal: Arc<Wal>,
+    pub(crate) recent: Arc<RecentLog>,
     visible: Position,
     pub(crate) stages: Stages,
     /// The last applied record, at which a checkpoint can begin.
@@ -127,6 +128,7 @@ impl Committer {
             applied,
             quorum_lease,
             waits_aborted,
+            recent: RecentLog::of_rw(&wal),
             wal,
             visible,
             stages,
@@ -272,6 +274,7 @@ impl Committer {
         self.writer.made_visible(&visible);
         if let Some(last) = last {
             *self.last.lock() = last;
+            self.recent.applied(last);
         }
 
         self.wal.set_published(to);

@@ -22,6 +22,7 @@ const SHARE_BYTES_MIN: u64 = 1 << 20;
 /// The slowest storage that a read needs.
 pub(crate) enum Tier {
     Memory,
+    Wal,
     Disk,
     Archive,
 }
@@ -29,7 +30,7 @@ pub(crate) enum Tier {
 #[derive(Default)]
 pub(crate) struct Pool {
     /// One per tier, so that a slow one delays only the feeds that need it.
-    queues: [Arc<Queue>; 3],
+    queues: [Arc<Queue>; 4],
     /// The number of live [`Share`]s, and the sum of their bytes.
     shares: Mutex<(u64, u64)>,
 }

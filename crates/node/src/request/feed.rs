@@ -10,8 +10,9 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use headwater_protocol::feed::{Cursor, FeedChange, FeedStart};
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
-use headwater_shard_log::feed::{Effort, Sorted, change_memory};
+use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
 use headwater_shard_log::{AsyncLog, FeedReader, ShardLog, View, Whole};
+use tokio::sync::watch;
 
 use crate::memory::feed_pool::{Share, Tier};
 use crate::memory::{Account, BufferCharge};
@@ -25,7 +26,8 @@ const BATCH_BYTES_MAX: u64 = 256 << 10;
 /// holds a whole layer of 1 KiB entries.
 const WINDOW_BYTES_MIN: u64 = 4 << 20;
 const WINDOW_BYTES_MAX: u64 = 96 << 20;
-/// Reading a window from memory visits every shard, so windows grow with the shard count to amortize that.
+const WAL_WINDOW_BYTES: u64 = 1 << 20;
+/// Reading a window from memory can visit every shard, so windows grow with the shard count to amortize that.
 const WINDOW_BYTES_PER_SHARD: u64 = 1 << 10;
 
 /// What a feed needs of a role.
@@ -38,6 +40,11 @@ pub trait FeedSource: Send + Sync + 'static {
 
     /// Updates `lineage`, so that it covers all that the state has applied.
     fn update(&self, lineage: &mut Lineage);
+
+    /// The role's recent log. Without it, feeds read only the state.
+    fn wal(&self) -> Option<Arc<dyn WalSource>> {
+        None
+    }
 }
 
 /// A role's state. It is valid until the role loads a checkpoint, which changes [`ShardLog::loads`].
@@ -94,6 +101,9 @@ struct Feed<S> {
     delivered: Cursor,
     /// The feed has caught up once it has passed this LSN.
     goal: Lsn,
+    has_caught_up: bool,
+    /// Wakes a quiet feed to renew its position. Only clones wait, so it changes with each growth since the last window.
+    growth: Option<watch::Receiver<()>>,
 }
 
 impl<S: FeedSource> Feed<S> {
@@ -111,7 +121,9 @@ impl<S: FeedSource> Feed<S> {
             self.role.verify()?;
             let reads_ahead = reader.effort() == Effort::Disk
                 && self.account.feeds().offer(self.account.room()) >= WINDOW_BYTES_MAX;
-            self.next_window = read(reader, self.role.log.clone(), self.account.clone()).boxed();
+            let growth = self.growth.clone();
+            self.growth.iter_mut().for_each(watch::Receiver::mark_unchanged);
+            self.next_window = read(reader, self.role.log.clone(), self.account.clone(), growth).boxed();
             // Polling once spawns the read of the next window, which then overlaps with sending this one.
             if reads_ahead && let Some(window) = (&mut self.next_window).now_or_never() {
                 self.next_window = ready(window).boxed();
@@ -126,12 +138,24 @@ impl<S: FeedSource> Feed<S> {
         // The endpoint charges the batch, and there may be no room to charge a large commit twice.
         let memory: u64 = changes.iter().map(change_memory).sum();
         charge.set(charge.bytes().saturating_sub(memory.saturating_sub(BATCH_BYTES_MAX)));
+        let before = self.delivered.clone();
         (self.delivered.accepted, self.delivered.seen) = (sorted.end.accepted, sorted.end.seen);
         let passed = match changes.last().filter(|_| !sorted.changes.is_empty()) {
             Some(last) => last.lsn(),
             None => self.unsent.take()?.sorted.end.lsn,
         };
-        Some(Reply::Feed { gap, batch: self.delivered.deliver(changes, lineage, passed >= self.goal).into() })
+        // O6.
+        if changes.is_empty()
+            && gap.is_none()
+            && let Some(lsn) = self.role.source.wal().and_then(|wal| wal.renewed_position(before.lsn, passed))
+        {
+            (self.delivered.lsn, self.delivered.step, self.delivered.unordered) = (lsn, u16::MAX, None);
+        }
+        if self.has_caught_up && changes.is_empty() && gap.is_none() && self.delivered == before {
+            return None;
+        }
+        self.has_caught_up = passed >= self.goal;
+        Some(Reply::Feed { gap, batch: self.delivered.deliver(changes, lineage, self.has_caught_up).into() })
     }
 }
 
@@ -161,9 +185,14 @@ async fn read(
     mut reader: FeedReader,
     log: AsyncLog,
     account: Account,
+    growth: Option<watch::Receiver<()>>,
 ) -> io::Result<(FeedReader, Option<Unsent>)> {
     if let Some(watches) = reader.idle_watches() {
-        changed(watches).await;
+        tokio::select! {
+            biased;
+            () = changed(watches) => {}
+            Some(()) = async { growth?.changed().await.ok() } => {}
+        }
         pace().await;
     }
     let mut charge = account.charge();
@@ -198,6 +227,7 @@ async fn try_read(
     let tier = match effort {
         _ if reader.may_need_archive() => Tier::Archive,
         Effort::Disk => Tier::Disk,
+        Effort::Wal => Tier::Wal,
         _ => Tier::Memory,
     };
     let read = move |view: View<'_, Whole>,
@@ -228,6 +258,7 @@ async fn try_read(
         Effort::Long => {
             (log.shard_count() * WINDOW_BYTES_PER_SHARD).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
         }
+        Effort::Wal => WAL_WINDOW_BYTES,
         _ => WINDOW_BYTES_MAX,
     };
     let (pool, log) = (account.feeds().clone(), log.clone());
@@ -259,12 +290,14 @@ pub fn stream_feed(
             located => located?,
         };
         let watches = subscribe(&log, &prefix, &account)?;
-        let reader = log.feed_reader(prefix.parts().to_vec(), watches, delivered.clone());
+        let reader = log.feed_reader(prefix.parts().to_vec(), watches, delivered.clone(), role.source.wal());
         // Send the start position at once. A client that reconnected with `Now` would skip the changes in between.
         let mark = (start == FeedStart::Now).then(|| delivered.deliver(Vec::new(), &role.lineage, true));
         let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
-        let next_window = read(reader, log, account.clone()).boxed();
-        let feed = Feed { role, account, next_window, unsent: None, delivered, goal };
+        let next_window = read(reader, log, account.clone(), None).boxed();
+        let growth = role.source.wal().map(|wal| wal.growth());
+        let feed =
+            Feed { role, account, next_window, unsent: None, delivered, goal, has_caught_up: false, growth };
         Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))
     };
     stream::once(Box::pin(open)).try_flatten().map(|reply| reply.unwrap_or_else(Reply::Error)).boxed()

@@ -1,18 +1,20 @@
-//! Visits shards in name order for one window: takes their entries and removals, and finds the gaps.
+//! Visits shards for one window: takes their entries and removals, and finds the gaps.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_protocol::feed::{ChangeKind, Cursor, FeedChange, FeedGap};
-use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_protocol::{EntryMeta, Lsn, Seqno, ShardName};
 
+use super::schedule::{Due, Schedule};
 use super::{Sorted, Window};
 use crate::{ColdEntries, ColdRead, ColdStore, LargeEntry, Removal, Shard, ShardLog};
 
 /// The names or entries that are read under one lock.
-const SLICE: u32 = 256;
+pub(super) const SLICE: u32 = 256;
 /// The evicted entries without an LSN that are read at a time.
 const COLD_SLICE_BYTES: u64 = 512 << 10;
 /// The shards that a gap names.
@@ -22,8 +24,12 @@ pub(super) struct Walk<'a, 'm> {
     log: &'a ShardLog,
     /// `None` if it must not wait for the disk.
     store: Option<&'a Arc<dyn ColdStore>>,
-    /// False if the window's entries came from layers.
-    takes_entries: bool,
+    /// If the window's entries came from layers: the LSN up to which those of later windows do too.
+    layers_end: Option<Lsn>,
+    /// Whether the WAL can provide the window instead.
+    pub(super) has_wal: bool,
+    /// It must, because a removal may hide changes (O5).
+    pub(super) needs_wal: bool,
     /// The log had every change up to here before the window began.
     end: Lsn,
     window: Window<'m>,
@@ -33,12 +39,14 @@ pub(super) struct Walk<'a, 'm> {
     seen: Lsn,
     /// The resident entries that it may still visit.
     pub(super) entries_left: u64,
-    /// The shards that have changed after `end`.
-    newer: Vec<ShardName>,
+    /// The visited shards that may have a change after the window, and those that have one after `end`.
+    due: Schedule,
+    newer: Schedule,
+    memory_max: u64,
     /// No entry that is still to come has a lower LSN.
-    first_lsn: Lsn,
+    pub(super) first_lsn: Lsn,
     /// The highest LSN of an evicted entry that is still to come.
-    last_cold: Option<Lsn>,
+    pub(super) last_cold: Option<Lsn>,
     /// The window lacks something that takes more effort.
     is_incomplete: bool,
 }
@@ -55,16 +63,20 @@ impl<'a, 'm> Walk<'a, 'm> {
     pub(super) fn new(
         log: &'a ShardLog,
         store: Option<&'a Arc<dyn ColdStore>>,
-        takes_entries: bool,
+        layers_end: Option<Lsn>,
         end: Lsn,
         window: Window<'m>,
+        memory_max: u64,
     ) -> Self {
         let (accepted, seen, first_lsn) = (window.after().accepted, window.after().seen, end);
-        let (slice, gap, newer, last_cold, is_incomplete) = Default::default();
+        let (slice, gap, last_cold, is_incomplete) = Default::default();
         Walk {
             log,
             store,
-            takes_entries,
+            layers_end,
+            has_wal: false,
+            needs_wal: false,
+            memory_max,
             end,
             window,
             slice,
@@ -72,7 +84,8 @@ impl<'a, 'm> Walk<'a, 'm> {
             accepted,
             seen,
             entries_left: u64::MAX,
-            newer,
+            due: Schedule::new(),
+            newer: Schedule::new(),
             first_lsn,
             last_cold,
             is_incomplete,
@@ -84,7 +97,7 @@ impl<'a, 'm> Walk<'a, 'm> {
         loop {
             let (mut names, more) = self.log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE);
             names.iter().try_for_each(|name| self.visit(name))?;
-            if !more {
+            if !more || self.needs_wal {
                 return Ok(());
             }
             self.window.reserve(0)?;
@@ -92,25 +105,42 @@ impl<'a, 'm> Walk<'a, 'm> {
         }
     }
 
-    pub(super) fn visit(&mut self, name: &ShardName) -> io::Result<()> {
+    /// Visits the shards that may have a change in the window, and returns the number of their items.
+    pub(super) fn visit_due(&mut self, schedule: &Schedule) -> io::Result<u64> {
+        let (mut visited, mut count) = (BTreeSet::new(), 0);
+        for Due { first, name, .. } in schedule.iter() {
+            if *first > self.window.end() || self.needs_wal {
+                break;
+            }
+            if visited.insert(name) {
+                self.visit(name)?;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    fn visit(&mut self, name: &ShardName) -> io::Result<()> {
         let (log, mut from) = (self.log, 0);
         // O3: the removal is read with or after the last entries, so it covers every one that was missing.
-        let (lsn, removal) = loop {
-            let (rest, lsn, removal) = log.read_with_removal(name.as_str(), |shard, removal| {
+        let (entries, removal) = loop {
+            let (rest, entries, removal) = log.read_with_removal(name.as_str(), |shard, removal| {
                 let rest = shard.map_or(Rest::None, |shard| self.take_slice(name, shard, from));
-                (rest, shard.map(|shard| shard.bounds().lsn), removal)
+                (rest, shard.and_then(|shard| self.entries_to_come(shard)), removal)
             });
             self.push_slice()?;
             from = match rest {
-                Rest::None => break (lsn, removal),
+                Rest::None => break (entries, removal),
                 Rest::Resident(next) => next,
                 Rest::Evicted(read) => self.take_unordered(read)?,
             };
         };
-        if lsn.or(removal.map(|removal| removal.meta.lsn())) > Some(self.end) {
-            self.newer.push(name.clone());
-        }
-        let Some(removal) = removal else { return Ok(()) };
+        let after = self.window.after();
+        let is_to_come = |meta: &EntryMeta| (after.lsn, after.step) < (meta.lsn, meta.step);
+        let removed = removal.and_then(|removal| removal.meta.get()).filter(is_to_come).map(|meta| meta.lsn);
+        self.needs_wal |= self.has_wal && removed > Some(after.accepted);
+        self.schedule(name, entries, removed);
+        let Some(removal) = removal.filter(|_| !self.needs_wal) else { return Ok(()) };
         self.seen = self.seen.max(removal.meta.lsn());
         if !self.is_unordered() && self.window.after().precedes_lsn(removal.meta.lsn()) {
             let kind = if removal.is_delete { ChangeKind::Delete } else { ChangeKind::Truncate };
@@ -125,18 +155,40 @@ impl<'a, 'm> Walk<'a, 'm> {
         self.check_gap(name, removal)
     }
 
-    /// Bounds on the LSNs of the entries that must come from layers.
-    pub(super) fn cold_lsns(&self) -> Option<RangeInclusive<Lsn>> {
-        self.last_cold.map(|last| self.first_lsn..=last)
+    /// Bounds on the LSNs of a shard's entries that are still to come, and not from layers.
+    fn entries_to_come(&self, shard: &Shard) -> Option<(Lsn, Lsn)> {
+        let (after, last) =
+            (self.layers_end.unwrap_or(self.window.after().lsn), shard.meta(shard.head()).lsn());
+        if last <= after {
+            return None;
+        }
+        let is_resident = shard.cold().is_none_or(|cold| cold.last_lsn() <= after);
+        let next = Seqno::new(shard.resident_in(&(after..last)).start).ok().filter(|_| is_resident);
+        Some((next.map_or(after.advance(1), |next| shard.meta(next).lsn()), last))
     }
 
-    /// The changes, and the shards that have changed after the end. `None` if the read takes more effort.
-    pub(super) fn finish(self) -> Option<(Sorted, Vec<ShardName>)> {
+    fn schedule(&mut self, name: &ShardName, entries: Option<(Lsn, Lsn)>, removed: Option<Lsn>) {
+        // O3: the next window accepts a removal after the end.
+        let removal = removed.map(|lsn| (if lsn > self.end { Lsn::ZERO } else { lsn }, lsn));
+        let both = entries.into_iter().chain(removal).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let Some((first, last)) = both.filter(|_| !self.is_incomplete && !self.is_unordered()) else {
+            return;
+        };
+        let due = Due { first, name: name.clone(), last };
+        if last > self.end {
+            self.newer.add(due.clone(), self.memory_max);
+        }
+        self.due.add(due, self.memory_max);
+    }
+
+    /// The changes, and the visited shards that may have later ones. `None` if the read takes more effort.
+    pub(super) fn finish(self) -> Option<(Sorted, Schedule)> {
         let meta_since = self.log.features().meta_since.filter(|_| !self.is_incomplete)?;
         // O2: the entries without an LSN are those before the format record, so their positions depend on it.
         let mut sorted = self.window.finish(meta_since, self.accepted.max(meta_since));
         (sorted.gap, sorted.end.seen) = (self.gap, self.seen);
-        Some((sorted, self.newer))
+        let due = if sorted.end.lsn >= self.end { self.newer } else { self.due };
+        Some((sorted, due))
     }
 
     fn is_unordered(&self) -> bool {
@@ -154,8 +206,8 @@ impl<'a, 'm> Walk<'a, 'm> {
         let first_lsn = cold.map_or_else(first_resident, |cold| *cold.lsn_of(cold.seqnos().start).start());
         self.first_lsn = self.first_lsn.min(first_lsn);
         self.last_cold = self.last_cold.max(cold.map(|cold| cold.last_lsn()));
-        self.is_incomplete |= self.takes_entries && !self.is_unordered() && cold.is_some();
-        if self.is_incomplete || !self.takes_entries {
+        self.is_incomplete |= self.layers_end.is_none() && !self.is_unordered() && cold.is_some();
+        if self.is_incomplete || self.layers_end.is_some() {
             return Rest::None;
         }
         if !self.is_unordered() {

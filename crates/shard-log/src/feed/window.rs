@@ -72,6 +72,10 @@ impl<'a> Window<'a> {
         self.end = end;
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
     /// The memory that it has left.
     pub fn room(&self) -> u64 {
         self.memory_max.saturating_sub(self.memory)

@@ -45,9 +45,9 @@ impl ShardLog {
         let busy = (count > LOCKED_STEPS_MAX).then(|| self.busy.begin());
         let (mut names, mut change) = (self.names.write(), self.begin_change());
         // A snapshot needs `names`, so it finds either the commit and its notes, or neither.
-        let notes = self.watches.plan_notes(&steps);
+        let notes = self.watches.plan_notes(&steps, lsn);
         let busy = busy.or_else(|| (notes.count() > LOCKED_STEPS_MAX).then(|| self.busy.begin()));
-        notes.write();
+        notes.write(lsn);
         let mut apply = |(step, meta): (Step, PackedMeta), hash: u64, map: &mut Map| {
             if self.watches.any() && watched.last() != Some(&step.shard) {
                 watched.push(step.shard.clone());
@@ -96,7 +96,7 @@ impl ShardLog {
         self.unpack(&name, hash, &mut map, &mut names);
         let removed = self.delete(&name, Tombstone { head, lsn }, None, hash, &mut map, &mut names);
         change.applied(lsn);
-        self.watches.note(&name);
+        self.watches.note(&name, lsn);
         drop((map, change, names));
         self.watches.wake(&name);
         free(removed.len(), removed);

@@ -9,7 +9,12 @@ use crate::{Change, Shard, Step, StepKind, Violation};
 
 impl ShardLog {
     #[inline]
-    pub(super) fn apply_change(&self, change: Change, lsn: Lsn, meta: PackedMeta) -> Result<Applied, Violation> {
+    pub(super) fn apply_change(
+        &self,
+        change: Change,
+        lsn: Lsn,
+        meta: PackedMeta,
+    ) -> Result<Applied, Violation> {
         match change {
             Change::Append { shard, seqno, data } => self.append(shard, seqno, data, lsn, meta),
             Change::Truncate { shard, cut } => self.truncate(shard, cut, lsn, meta),
@@ -35,7 +40,7 @@ impl ShardLog {
                 Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
             }
             change.applied(lsn);
-            let watched = self.watches.note(&name);
+            let watched = self.watches.note(&name, lsn);
             drop((map, change));
             watched
         } else {
@@ -74,7 +79,7 @@ impl ShardLog {
             self.insert(name, shard, hash, &mut map, &mut names);
         }
         change.applied(lsn);
-        Ok(self.watches.note(name))
+        Ok(self.watches.note(name, lsn))
     }
 
     fn truncate(
@@ -102,7 +107,7 @@ impl ShardLog {
             map.set_removal(hash, &name, removal);
         }
         change.applied(lsn);
-        let watched = self.watches.note(&name);
+        let watched = self.watches.note(&name, lsn);
         drop((map, change));
         if watched {
             self.watches.wake(&name);

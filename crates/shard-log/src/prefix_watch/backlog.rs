@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_protocol::ShardName;
+use headwater_protocol::{Lsn, ShardName};
 
 use crate::log::free;
 
@@ -33,6 +33,8 @@ pub(super) struct Backlog {
     numbers: BTreeMap<ShardName, u64>,
     /// The number of the next change.
     next: u64,
+    /// The number and LSN of the last change that a subscriber was waiting for.
+    awaited: (u64, Lsn),
     subscribers: BTreeMap<u64, Subscriber>,
     cursors: BTreeSet<(u64, u64)>,
     bytes: u64,
@@ -62,7 +64,7 @@ impl Backlog {
     }
 
     /// Returns whether the change is new to any subscriber.
-    pub(super) fn note(&mut self, shard: &ShardName) -> bool {
+    pub(super) fn note(&mut self, shard: &ShardName, lsn: Lsn) -> bool {
         let Some(&(highest, _)) = self.cursors.last() else { return false };
         match self.numbers.get_mut(shard) {
             Some(number) if *number >= highest => return false,
@@ -75,6 +77,9 @@ impl Backlog {
                 self.changes.insert(self.next, shard.clone());
                 self.bytes += memory(shard);
             }
+        }
+        if highest == self.next {
+            self.awaited = (self.next, lsn);
         }
         self.next += 1;
         self.restore_invariants();
@@ -91,6 +96,14 @@ impl Backlog {
 
     pub(super) fn waiting(&self, id: u64) -> u64 {
         self.subscribers[&id].cursor.map_or(u64::MAX, |cursor| self.next - cursor)
+    }
+
+    pub(super) fn first_lsn(&self, id: u64) -> Lsn {
+        match self.subscribers[&id].cursor {
+            Some(cursor) if cursor == self.next => Lsn::new(u64::MAX),
+            Some(cursor) if cursor == self.awaited.0 => self.awaited.1,
+            _ => Lsn::ZERO,
+        }
     }
 
     /// Up to `limit` names, oldest change first. `None` once after an overflow.

@@ -6,8 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_protocol::ShardName;
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
+use headwater_protocol::{Lsn, ShardName};
 use parking_lot::Mutex;
 
 use super::{Group, Prefixes};
@@ -31,9 +31,9 @@ pub(crate) struct Notes<'a> {
 
 impl<'a> Notes<'a> {
     /// Notes a commit of a few steps at once. Session threads need `prefixes` too, so it is locked only briefly.
-    pub(crate) fn plan(prefixes: &Mutex<Prefixes>, steps: &'a [Step]) -> Notes<'a> {
+    pub(crate) fn plan(prefixes: &Mutex<Prefixes>, steps: &'a [Step], lsn: Lsn) -> Notes<'a> {
         if steps.len() <= SEARCHED_STEPS_MAX {
-            steps.iter().for_each(|step| prefixes.lock().note(&step.shard));
+            steps.iter().for_each(|step| prefixes.lock().note(&step.shard, lsn));
             return Notes::default();
         }
         if prefixes.lock().groups.is_empty() {
@@ -67,11 +67,13 @@ impl<'a> Notes<'a> {
         self.groups.iter().map(|(_, range)| range.as_ref().map_or(1, Range::len)).sum()
     }
 
-    pub(crate) fn write(self) {
+    pub(crate) fn write(self, lsn: Lsn) {
         for (group, range) in self.groups {
             match range {
                 // The lock is released after each name, because the subscribers' threads take it too.
-                Some(range) => self.names[range].iter().for_each(|name| _ = group.backlog.lock().note(name)),
+                Some(range) => {
+                    self.names[range].iter().for_each(|name| _ = group.backlog.lock().note(name, lsn))
+                }
                 None => group.backlog.lock().overflow(),
             }
             group.notify.notify_waiters();

@@ -9,9 +9,10 @@ use headwater_attach::{AttachError, Attached, Peer, describe_rw, open_link};
 use headwater_failover::follower::{LocalLog, Verdict};
 use headwater_node::EXIT_DISK_FAILED;
 use headwater_protocol::formats::WithFormats;
+use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::{FileError, LogCopy, OpenError};
+use headwater_wal::{FileError, LogCopy, OpenError, Words};
 use tracing::{error, info, warn};
 
 use super::link::Link;
@@ -167,6 +168,9 @@ impl Driver {
         let end = self.held.position().received;
         state.positions.received.store(end.lsn.get(), Ordering::Relaxed);
         *state.identity.lock() = Some(identity_of(welcome));
+        let ring: Words = attached.log_region.clone();
+        state.recent.attach(state.dir.as_deref(), &identity_of(welcome), Some((&ring, log::RING)), end);
+        state.recent.applied(self.held.applied);
         state.rollback_detected.store(false, Ordering::Relaxed);
         if records > 0 {
             info!(target: LOG_TARGET, records, after = %end.lsn, "dropping unapplied records that the RW lacks");
@@ -180,7 +184,11 @@ impl Driver {
             error!(target: LOG_TARGET, %error, "WAL write or fsync failed; exiting");
             std::process::exit(EXIT_DISK_FAILED);
         };
-        let (on_persisted, is_aborted) = (move |_| region.ring(), move || stop.is_stopped());
+        let (recent, is_aborted) = (state.recent.clone(), move || stop.is_stopped());
+        let on_persisted = move |lsn| {
+            recent.set_flushed(lsn);
+            region.ring();
+        };
         LogCopy::spawn(durable.dir.clone(), identity_of(welcome), end, on_persisted, on_failed, is_aborted)
             .map(Some)
     }

@@ -82,7 +82,8 @@ impl Driver {
     fn open_upstream(&mut self, attached: &Attached, copy: Option<LogCopy>) -> Arc<Upstream> {
         let (state, held) = (&self.task.state, std::mem::take(&mut self.held));
         let consistency_point = Lsn::new(state.positions.consistency_point.load(Ordering::Acquire));
-        let applier = Applier::for_link(attached, held, consistency_point, copy);
+        let applier =
+            Applier::for_link(attached, held, consistency_point, copy).with_recent(state.recent.clone());
         Upstream::open(attached, applier.with_memory(NodeBudget(state.memory.clone())), self.task.read_lease)
     }
 

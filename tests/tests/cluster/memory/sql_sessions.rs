@@ -159,7 +159,8 @@ async fn a_suspended_portal_is_charged_for_what_it_keeps() {
         transaction.batch_execute("SELECT 1").await.unwrap();
         // The socket's send queue stays charged until the node measures it again.
         let charged = async || Some((memory(&rw).await.client_bytes + MIB / 2 - before) / MIB);
-        let charged = eventually("the row is freed", async || charged().await.filter(|now| *now <= mib)).await;
+        let charged =
+            eventually("the row is freed", async || charged().await.filter(|now| *now <= mib)).await;
         assert_eq!(charged, mib, "{query}");
         portals.push(portal);
     }

@@ -82,6 +82,7 @@ pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Chang
 
 async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> Result<()> {
     let (mut replies, mut has_caught_up) = (producer.open(operation).await?, false);
+    let mut position = None;
     while query.follow || !has_caught_up {
         let (Reply::Feed { gap, mut batch }, _) = producer.next(&mut replies).await? else {
             return Err(ApiError::unexpected_reply());
@@ -91,8 +92,10 @@ async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> R
         }
         let catches_up = batch.caught_up && !has_caught_up;
         has_caught_up |= catches_up;
+        let is_empty = batch.changes.is_empty() && gap.is_none() && !catches_up;
+        let has_moved = position.replace(batch.position.lsn()) < Some(batch.position.lsn());
         // While nothing has been sent, an error can still be the response's status.
-        if batch.changes.is_empty() && gap.is_none() && !catches_up {
+        if is_empty && !(has_caught_up && has_moved) {
             continue;
         }
         if producer.call.api.current.log().map(|log| log.format()) >= Some(FEED_PREFIXES) {
@@ -101,6 +104,10 @@ async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> R
         let sizes =
             batch.changes.iter().map(|change| ITEM_BYTES + change.shard.as_str().len() + change.data.len());
         let write = |out: &mut Buffer| {
+            if is_empty {
+                // O6: a client keeps the id, and dispatches no event.
+                return io::Write::write_all(out, format!("id: {}\n\n", batch.position).as_bytes());
+            }
             if let Some(gap) = &gap {
                 let id = batch.changes.is_empty().then_some(&batch.position as _);
                 write_event(out, "gap", id, &GapJson::from(gap))?;
