@@ -5,7 +5,7 @@
 mod cursor;
 mod event;
 mod follow;
-mod states;
+pub(crate) mod states;
 
 use std::collections::VecDeque;
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
-use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, v2};
+use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, formats, v2};
 use tokio::time::{Instant, timeout_at};
 
+use crate::prefix_watch::states::reuses_name;
 use crate::timing::{Retries, expiry};
 use crate::watch::subscription::{Received, Subscription};
 use crate::{Client, ClientError, Connection, operation};
@@ -45,6 +46,8 @@ pub struct SnapshotReader {
     deadline: Duration,
     epoch: Epoch,
     lsn: Lsn,
+    /// The latest deletion whose tombstone its first snapshot may lack.
+    expired_deletion: Option<Lsn>,
     page_bytes: u32,
     /// Whether a scan has timed out or returned `ReplicaBehind`, which suggests a slow or corrupt history file.
     is_unreadable: AtomicBool,
@@ -123,17 +126,22 @@ impl SnapshotReader {
             deadline,
             epoch: scanned.epoch,
             lsn: Lsn::ZERO,
+            expired_deletion: None,
             page_bytes: SCAN_BYTES_MAX,
             is_unreadable: false.into(),
             avoided: Vec::new(),
         };
         let snapshot = reader.advance().await?;
+        if scanned.log_format >= Some(formats::EPOCH_IDS) {
+            reader.expired_deletion = reader.scans.report(deadline).await?.expired_deletion;
+        }
         Ok((reader, snapshot))
     }
 
-    /// Whether this reader's history certainly includes all that `earlier` returned before this one was opened.
+    /// Whether this reader's history certainly includes all that `earlier` returned before this one was opened, and it
+    /// has the tombstones of all deletions since.
     pub fn continues(&self, earlier: &SnapshotReader) -> bool {
-        self.epoch == earlier.epoch && self.lsn >= earlier.lsn
+        self.epoch == earlier.epoch && self.lsn >= earlier.lsn && self.expired_deletion <= Some(earlier.lsn)
     }
 
     /// Moves to a later snapshot. Fails if no shard changes within the client's deadline.
@@ -155,6 +163,12 @@ impl SnapshotReader {
                     complete_at = (!more).then_some(lsn);
                     since_complete = if more { since_complete + states.len() } else { 0 };
                     for mut state in states {
+                        if self.lsn > Lsn::ZERO
+                            && shards.get(&state.name).is_some_and(|earlier| reuses_name(earlier, &state))
+                        {
+                            let why = "a name was reused after its tombstone had expired".into();
+                            return Err(Error::ReplicaBehind { applied: lsn, why }.into());
+                        }
                         // A copy, because the original keeps a whole receive buffer alive.
                         let kept = state.head_data.filter(|_| head_bytes < HEAD_BYTES_MAX);
                         state.head_data = kept.as_deref().map(Bytes::copy_from_slice);
@@ -184,10 +198,10 @@ impl SnapshotReader {
     ) -> Result<Vec<Entry>, ClientError> {
         let limit = (last.get().saturating_sub(first.get()) + 1).min(SCAN_ENTRIES_MAX.into()) as u32;
         let mut retries = Retries::until(expiry(self.deadline));
-        let mut page = loop {
+        let page = loop {
             let scan =
                 operation::scan_up_to(shard, first, limit, self.page_bytes, Consistency::AtLeast(self.lsn));
-            match self.scans.perform(scan, self.deadline).await {
+            match self.scans.perform(operation::meta::scan_of(scan.request), self.deadline).await {
                 Err(ClientError::Refused(Error::Overloaded(_))) if retries.pause().await => {}
                 Err(
                     error @ (ClientError::Refused(Error::ReplicaBehind { .. }) | ClientError::Timeout { .. }),
@@ -198,8 +212,10 @@ impl SnapshotReader {
                 result => break result?.0,
             }
         };
-        page.entries.retain(|entry| entry.seqno <= last);
-        Ok(page.entries)
+        // T6: a later entry can have the seqno of one in the snapshot. Earlier ones show that it is the same shard.
+        let is_later = page.metas.first().copied().flatten().is_some_and(|meta| meta.lsn > self.lsn);
+        let is_other = is_later && self.scans.report(self.deadline).await?.expired_deletion > Some(self.lsn);
+        Ok(page.result.entries.into_iter().filter(|entry| entry.seqno <= last && !is_other).collect())
     }
 
     async fn receive(&mut self) -> Result<v2::Response, ClientError> {

@@ -270,6 +270,7 @@ impl Ro {
         let mut report = NodeReport::from(status);
         report.read_lease = Some(lease);
         report.health = Some(health);
+        report.expired_deletion = state.log.expired("").deletion.get().map(|meta| meta.lsn);
         report.log_format = Some(state.log.format());
         report.history = state.storage.status();
         report.memory =

@@ -199,6 +199,7 @@ impl Rw {
         let annotations = self.attacher.members.list_with_formats().annotations;
         report.write_losses.clone_from(&annotations.losses);
         report.failover.get_or_insert_default().annotations = annotations;
+        report.expired_deletion = self.committer.log.expired("").deletion.get().map(|meta| meta.lsn);
         report.log_format = Some(self.committer.log.format());
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());

@@ -28,11 +28,11 @@ pub type RecoveredState = (ShardLog, Recovered<AnyRecord>, Lsn);
 pub(crate) struct Budget<'a> {
     bytes_max: u64,
     observe: &'a dyn Fn(u64),
-    /// Each shard's seqno below which committed records remove all entries.
+    /// Each shard's seqno below which committed records remove all entries, and the LSN of the last such record.
     ///
     /// Those entries are loaded with empty data. None survives recovery, because replay reaches the records that remove
-    /// them, and a shard name never reuses a seqno.
-    cuts: HashMap<ShardName, u64>,
+    /// them. A later entry can have the same seqno (T6).
+    cuts: HashMap<ShardName, (u64, Lsn)>,
     /// The shards are only measured, so each keeps just its last entry.
     pub(crate) only_counts: bool,
 }
@@ -47,8 +47,8 @@ impl Budget<'_> {
     }
 
     /// Whether the entry outlives recovery.
-    pub(crate) fn needs(&self, shard: &ShardName, seqno: u64) -> bool {
-        self.cuts.get(shard).is_none_or(|cut| seqno >= *cut)
+    pub(crate) fn needs(&self, shard: &ShardName, seqno: u64, lsn: Lsn) -> bool {
+        self.cuts.get(shard).is_none_or(|(cut, at)| seqno >= *cut || lsn > *at)
     }
 
     /// Fails if `used` exceeds the bound while `path` is loaded.
@@ -65,9 +65,9 @@ impl Budget<'_> {
         Err(FileError::of("load", path)(io::Error::new(ErrorKind::OutOfMemory, why)))
     }
 
-    fn drop_needless_data(&self, record: &mut AnyRecord) {
+    fn drop_needless_data(&self, record: &mut AnyRecord, lsn: Lsn) {
         let drop_data = |shard: &ShardName, seqno: Seqno, data: &mut Bytes| {
-            if !self.needs(shard, seqno.get()) {
+            if !self.needs(shard, seqno.get(), lsn) {
                 *data = Bytes::new();
             }
         };
@@ -76,9 +76,12 @@ impl Budget<'_> {
                 drop_data(shard, *seqno, data)
             }
             AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
-            AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1),
+            AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1, lsn),
             AnyRecord::Commit(steps) => {
-                steps.iter_mut().for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
+                steps
+                    .iter_mut()
+                    .filter(|step| step.kind.adds())
+                    .for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
             }
         }
     }
@@ -159,7 +162,7 @@ impl DataDir {
         let recovered = self.recover_as(cluster, origin.as_ref(), Ok, |batch| {
             log.prefetch(batch.iter().flat_map(|received| received.record.shards()));
             replay_each(batch, |mut record, lsn, time_ms| {
-                budget.drop_needless_data(&mut record);
+                budget.drop_needless_data(&mut record, lsn);
                 let applier = log.record(lsn, Some(time_ms)).replaying();
                 record.apply_with(applier).map_err(|violation| violation.to_string())?;
                 if log.memory_bytes() > evict_at {
@@ -198,19 +201,19 @@ impl DataDir {
     }
 
     /// Collects the removals among the committed records after the newest readable checkpoint.
-    fn cuts(&self, cluster: &str) -> Result<HashMap<ShardName, u64>, OpenError> {
+    fn cuts(&self, cluster: &str) -> Result<HashMap<ShardName, (u64, Lsn)>, OpenError> {
         let checkpoints = checkpoint::list(self.path())?;
         let origin = checkpoints.iter().find_map(|(_, path)| Some(checkpoint::inspect(path).ok()?.0));
         let mut cuts = HashMap::new();
-        self.recover_log(cluster, origin.as_ref(), &mut |record, _| {
+        self.recover_log(cluster, origin.as_ref(), &mut |record, lsn| {
             match record {
                 AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
-                    cuts.extend([(shard, cut.get())])
+                    cuts.extend([(shard, (cut.get(), lsn))])
                 }
                 AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => {}
                 AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
-                    cuts.extend(removing.map(|step| (step.shard, step.last.get() + 1)));
+                    cuts.extend(removing.map(|step| (step.shard, (step.last.get() + 1, lsn))));
                 }
             }
             Ok(())

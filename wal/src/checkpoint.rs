@@ -83,6 +83,7 @@ use crate::segment::files_with;
 
 mod blocks;
 mod checkpointer;
+mod expired;
 mod layout;
 mod load;
 mod receipts;

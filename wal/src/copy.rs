@@ -64,6 +64,7 @@ struct Queue {
     spare: Vec<u64>,
     /// Set while the newest segment is within the headroom (W12).
     throttle: Option<Throttle>,
+    ignores_throttle: bool,
 }
 
 struct Shared {
@@ -176,10 +177,15 @@ impl LogCopy {
     /// Whether it accepts more records; false while too much is waiting for the disk, or while that is being emptied.
     pub fn has_room(&self) -> bool {
         let queue = self.shared.queue.lock();
-        match &queue.throttle {
+        match queue.throttle.as_ref().filter(|_| !queue.ignores_throttle) {
             None => queue.bytes < QUEUED_BYTES_MAX,
             Some(throttle) => queue.bytes < THROTTLED_BYTES_MAX && throttle.has_ended(),
         }
+    }
+
+    /// Accepts the remaining records at full speed, because they may have no other copy.
+    pub fn stop_throttling(&self) {
+        self.shared.queue.lock().ignores_throttle = true;
     }
 
     /// Queues the next record, with its words as they appear in the log.

@@ -38,6 +38,7 @@ mod transfer;
 use std::any::Any;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -214,15 +215,22 @@ impl LayerStore {
 
     /// Lists `new` in place of the layers within its range, and returns those.
     fn insert(&self, new: Arc<Layer>) -> Vec<Arc<Layer>> {
+        self.insert_all(new.name.range(), &[new])
+    }
+
+    /// Lists `new` in place of the layers within `range`, and returns those.
+    fn insert_all(&self, range: Range<Lsn>, new: &[Arc<Layer>]) -> Vec<Arc<Layer>> {
         let mut layers = self.layers.lock();
-        let is_within = |old: &Arc<Layer>| new.name.from <= old.name.from && old.name.to <= new.name.to;
+        let is_within = |old: &Arc<Layer>| range.start <= old.name.from && old.name.to <= range.end;
         let (replaced, mut kept): (Vec<_>, Vec<_>) = layers.iter().cloned().partition(is_within);
-        let index = kept.partition_point(|old| old.name < new.name);
-        assert!(
-            kept[..index].last().map_or(Lsn::ZERO, |old| old.name.to) >= new.name.from,
-            "the layers have a gap"
-        );
-        kept.insert(index, new);
+        for new in new {
+            let index = kept.partition_point(|old| old.name < new.name);
+            assert!(
+                kept[..index].last().map_or(Lsn::ZERO, |old| old.name.to) >= new.name.from,
+                "the layers have a gap"
+            );
+            kept.insert(index, new.clone());
+        }
         *layers = kept.into();
         replaced
     }

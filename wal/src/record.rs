@@ -36,6 +36,7 @@
 
 mod commit;
 mod any;
+mod notice;
 mod receipt;
 
 use std::cell::Cell;

@@ -119,6 +119,7 @@ class RetentionPolicy:
     max_entries: int | None = None
     max_bytes: int | None = None
     max_age: timedelta | None = None
+    tombstone_age: timedelta | None = None
 
 
 @dataclass(slots=True, kw_only=True)

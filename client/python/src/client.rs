@@ -349,7 +349,7 @@ impl BaseClient {
     }
 
     /// Replaces the policy for a prefix, and returns whether that changed it. Entries beyond its limits are removed.
-    #[pyo3(signature = (prefix, *, max_entries=None, max_bytes=None, max_age=None))]
+    #[pyo3(signature = (prefix, *, max_entries=None, max_bytes=None, max_age=None, tombstone_age=None))]
     fn set_retention<'py>(
         &self,
         py: Python<'py>,
@@ -357,10 +357,14 @@ impl BaseClient {
         max_entries: Option<Arg<u64>>,
         max_bytes: Option<Arg<u64>>,
         max_age: Option<Duration>,
+        tombstone_age: Option<Duration>,
     ) -> Object<'py> {
         let mut policy = RetentionPolicy::new(prefix);
         policy.max_entries = max_entries.map(|limit| limit.0);
         policy.max_bytes = max_bytes.map(|limit| limit.0);
+        if let Some(age) = tombstone_age {
+            policy = policy.with_tombstone_age(age);
+        }
         if let Some(age) = max_age {
             policy = policy.with_max_age(age);
         }

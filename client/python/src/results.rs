@@ -140,7 +140,8 @@ outputs! { py:
     },
     policy: RetentionPolicy => {
         let max_age = policy.max_age_ms.map(Duration::from_millis);
-        new!(py, RetentionPolicy(policy.prefix, policy.max_entries, policy.max_bytes, max_age))
+        let tombstone_age = policy.tombstone_age_ms.map(Duration::from_millis);
+        new!(py, RetentionPolicy(policy.prefix, policy.max_entries, policy.max_bytes, max_age, tombstone_age))
     },
     status: ReplicaStatus => new!(py, ReplicaStatus(
         status.problem,

@@ -104,7 +104,8 @@ impl Message for RetentionRequest {
     }
 
     fn encode(self, version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
-        self.0.encode(version, id, deadline_ms, out);
+        let request = if version >= v2::IDS_VERSION { Request::WithMeta(self.0.into()) } else { self.0 };
+        request.encode(version, id, deadline_ms, out);
     }
 
     fn response(response: Response) -> Option<Response> {

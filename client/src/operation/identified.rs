@@ -69,6 +69,7 @@ impl Message for Identified<'_> {
             _ if !is_optional => v2::IDS_VERSION,
             Request::V1(_) => 1,
             Request::Commit { .. } => v2::VERSION,
+            Request::SetRetention { ref policy, .. } if policy.tombstone_age_ms.is_some() => v2::IDS_VERSION,
             Request::SetRetention { .. } | Request::RemoveRetention { .. } => v2::META_VERSION,
             _ => v2::IDS_VERSION,
         };

@@ -55,8 +55,12 @@ pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Hea
 }
 
 pub(crate) fn scan(shard: &ShardName, from: Seqno, limit: u32, consistency: Consistency) -> Operation<Scan> {
+    scan_of(super::scan(shard, from, limit, consistency).request)
+}
+
+pub(crate) fn scan_of(request: Request) -> Operation<Scan> {
     Operation {
-        request: MetaRequest(super::scan(shard, from, limit, consistency).request),
+        request: MetaRequest(request),
         parse: |(response, metas)| Some(WithMeta { result: scanned(response)?, metas }),
     }
 }

@@ -79,6 +79,8 @@ pub(super) enum Step {
     /// An event, and the LSN of the shard state or snapshot from which it was derived.
     Event(PrefixEvent, Lsn),
     Gap(Gap),
+    /// The tombstones of these names, which the cursor has passed, have expired.
+    Forget(Vec<ShardName>),
 }
 
 /// An entry's checksum. It is stable across releases, and has 53 bits so that any JSON library preserves it.
@@ -148,6 +150,18 @@ impl PrefixCursor {
         state.deleted && self.shards.get(&state.name).is_some_and(is_at_end)
     }
 
+    /// Whether the cursor has passed a tombstone that no longer exists, if the name has `state` at `lsn` (T6).
+    pub(super) fn has_expired(&self, shard: &ShardName, state: Option<&ShardInfo>, lsn: Lsn) -> bool {
+        self.shards.get(shard).filter(|position| position.deleted && position.lsn < lsn).is_some_and(
+            |position| state.is_none_or(|state| state.lsn > position.lsn && state.lo.get() < position.next),
+        )
+    }
+
+    /// The names that [have expired](Self::has_expired), given the states of the whole prefix.
+    pub(super) fn expired(&self, states: &States, lsn: Lsn) -> Vec<ShardName> {
+        self.shards.keys().filter(|name| self.has_expired(name, states.get(*name), lsn)).cloned().collect()
+    }
+
     /// The step that reports the entries `first..=last` as missing, and moves past them.
     pub(super) fn gap(&self, shard: &ShardName, first: Seqno, last: Seqno) -> Step {
         let maybe_unwritten = self.shards.get(shard).is_none_or(|position| position.deleted);
@@ -167,6 +181,11 @@ impl PrefixCursor {
                 let (seqno, checksum) = (seqno.get(), checksum(data));
                 self.set(shard, Position { next: seqno + 1, deleted: false, lsn, checksum: Some(checksum) });
                 self.remember(Recent { shard: shard.clone(), seqno, bytes: data.len() as u32, checksum });
+            }
+            Step::Forget(shards) => {
+                shards.iter().for_each(|shard| _ = self.shards.remove(shard));
+                self.recent.retain(|entry| self.shards.contains_key(&entry.shard));
+                self.recent_bytes = self.recent.iter().map(|entry| u64::from(entry.bytes)).sum();
             }
             Step::Event(PrefixEvent::Complete { .. }, _) => {}
         }

@@ -63,7 +63,7 @@ impl Follower {
     /// Starts the stream on a node whose first snapshot includes everything that the cursor has passed. An earlier
     /// snapshot could count as complete while the consumer has part of a later commit.
     async fn subscribe(
-        &self,
+        &mut self,
         failover: &mut Failover,
         address: &str,
     ) -> Result<(StateStream, Snapshot), ClientError> {
@@ -80,6 +80,12 @@ impl Follower {
             }
             stream.start(self.cursor.prefix()).await?;
             let snapshot = stream.next(failover, address).await?;
+            // Without any expiry in the cluster, a missing tombstone shows a lost history.
+            let expired =
+                report.expired_deletion.map(|_| self.cursor.expired(&snapshot.states, snapshot.lsn));
+            if let Some(expired) = expired.filter(|expired| !expired.is_empty()) {
+                self.push(Step::Forget(expired)).await;
+            }
             match self.first_difference(&mut stream, &snapshot).await? {
                 None => return Ok((stream, snapshot)),
                 Some(shard) if is_strong => return Err(ClientError::prefix_history_changed(address, &shard)),
@@ -116,10 +122,14 @@ impl Follower {
     }
 
     async fn deliver(&mut self, stream: &mut StateStream, snapshot: Snapshot) -> Result<(), ClientError> {
-        let Snapshot { states, head_metas, lsn, .. } = snapshot;
+        let Snapshot { states, expired, head_metas, lsn, .. } = snapshot;
         self.batch.lsn = lsn;
         if let Some(start) = self.cursor.start(&states) {
             self.push(start).await;
+        } else {
+            for tombstone in expired {
+                self.deliver_shard(stream, tombstone, None, lsn).await?;
+            }
         }
         for (state, head_meta) in states.into_values().zip(head_metas.into_values()) {
             self.deliver_shard(stream, state, head_meta, lsn).await?;
@@ -140,6 +150,9 @@ impl Follower {
         lsn: Lsn,
     ) -> Result<(), ClientError> {
         let (shard, head) = (&state.name, state.head);
+        if self.cursor.has_expired(shard, Some(&state), lsn) {
+            self.push(Step::Forget(vec![shard.clone()])).await;
+        }
         while let Some(next) = self.cursor.pending(&state) {
             let known_head = || {
                 Vec::from_iter(state.head_data.clone().map(|data| (Entry { seqno: head, data }, head_meta)))

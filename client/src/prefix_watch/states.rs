@@ -26,9 +26,16 @@ pub(super) type States = BTreeMap<ShardName, ShardInfo>;
 type HeadMetas = BTreeMap<ShardName, Option<EntryMeta>>;
 pub(super) type Checksums = BTreeMap<ShardName, Option<u64>>;
 
+/// Whether `later` is a new shard or its tombstone, under the name of a tombstone that has expired (T6).
+pub(crate) fn reuses_name(earlier: &ShardInfo, later: &ShardInfo) -> bool {
+    earlier.deleted && later.lsn > earlier.lsn && later.lo <= earlier.head
+}
+
 /// The shards that changed since the previous snapshot, as they are at `lsn`. The first snapshot has all shards.
 pub(super) struct Snapshot {
     pub(super) states: States,
+    /// The tombstones whose names were reused since, in order.
+    pub(super) expired: Vec<ShardInfo>,
     pub(super) head_metas: HeadMetas,
     /// In the first snapshot, the checksums of the heads that came with their states.
     pub(super) head_checksums: Checksums,
@@ -39,6 +46,7 @@ pub(super) struct Snapshot {
 pub(super) struct StateStream {
     subscription: Subscription,
     buffered: States,
+    expired: Vec<ShardInfo>,
     head_metas: HeadMetas,
     /// `None` after the first snapshot.
     head_checksums: Option<Checksums>,
@@ -55,6 +63,7 @@ impl StateStream {
         StateStream {
             subscription,
             buffered: States::new(),
+            expired: Vec::new(),
             head_metas: HeadMetas::new(),
             head_checksums: Some(Checksums::new()),
             head_bytes: 0,
@@ -89,6 +98,7 @@ impl StateStream {
                 let head_checksums = self.head_checksums.take().unwrap_or_default();
                 return Ok(Snapshot {
                     states: std::mem::take(&mut self.buffered),
+                    expired: std::mem::take(&mut self.expired),
                     head_metas,
                     head_checksums,
                     lsn,
@@ -121,7 +131,8 @@ impl StateStream {
                 if entries.first().is_none_or(|entry| entry.seqno >= first)
                     && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
             {
-                entries.retain(|entry| entry.seqno <= last);
+                let is_reused = self.expired.iter().any(|tombstone| tombstone.name == *shard);
+                entries.retain(|entry| entry.seqno <= last && !is_reused);
                 Ok(entries.into_iter().zip(metas).collect())
             }
             _ => Err(self.subscription.malformed("it is not the result of the scan")),
@@ -156,6 +167,8 @@ impl StateStream {
                     state.head_data = kept.as_deref().map(Bytes::copy_from_slice);
                     self.head_bytes += kept.map_or(0, |data| data.len());
                     self.head_metas.insert(state.name.clone(), meta);
+                    let earlier = self.buffered.get(&state.name);
+                    self.expired.extend(earlier.filter(|earlier| reuses_name(earlier, &state)).cloned());
                     self.buffered.insert(state.name.clone(), state);
                 }
                 self.complete_at = (!more).then_some(lsn);

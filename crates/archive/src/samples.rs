@@ -21,7 +21,13 @@ struct Sample {
 
 #[derive(Clone, Debug)]
 enum Claim {
-    Entry { shard: Vec<u8>, seqno: Seqno, time_ms: u64 },
+    /// Up to `end`, no other entry of the name has had its seqno since (T6).
+    Entry {
+        shard: Vec<u8>,
+        seqno: Seqno,
+        time_ms: u64,
+        end: Lsn,
+    },
     Chain(u64),
 }
 
@@ -43,7 +49,8 @@ impl Samples {
                 let (Some(meta), own_shard) = (meta.get(), &cursor.run().shard) else { continue };
                 for (lsn, sample) in &expected {
                     // W10: an entry never changes. And the entries of one record have its time.
-                    if let Claim::Entry { shard, seqno, time_ms } = &sample.claim
+                    if let Claim::Entry { shard, seqno, time_ms, end } = &sample.claim
+                        && meta.lsn <= *end
                         && (*lsn == meta.lsn || (*seqno == entry.seqno && shard[..] == own_shard[..]))
                         && (*lsn, *time_ms) != (meta.lsn, meta.time_ms)
                     {
@@ -52,8 +59,12 @@ impl Samples {
                             .or_insert_with(|| format!("{object} at LSN {lsn}"));
                     }
                 }
-                let claim =
-                    || Claim::Entry { shard: own_shard.to_vec(), seqno: entry.seqno, time_ms: meta.time_ms };
+                let claim = || Claim::Entry {
+                    shard: own_shard.to_vec(),
+                    seqno: entry.seqno,
+                    time_ms: meta.time_ms,
+                    end: name.to,
+                };
                 if first.as_ref().is_none_or(|(lsn, _)| meta.lsn < *lsn) {
                     first = Some((meta.lsn, claim()));
                 }

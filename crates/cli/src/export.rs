@@ -101,7 +101,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: ExportArgs) ->
         match result.transpose() {
             Some(result) => shards.push(ShardReport::new(&name, &result)),
             None if is_lost => out.note(format_args!(
-                "warning: the cluster lost shard {} in a failover or rollback; it is left out",
+                "warning: the cluster lost shard {} in a failover or rollback, or its tombstone expired; it is left out",
                 Name(name.as_str())
             )),
             None => {

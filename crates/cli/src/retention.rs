@@ -47,6 +47,9 @@ pub(crate) struct SetArgs {
     /// Time for which an entry is kept, such as 90min, 12h, 30d or 6months
     #[arg(long, group = "limits", value_name = "DURATION", value_parser = age)]
     max_age: Option<Duration>,
+    /// Time for which a deleted shard's tombstone is kept; the name then counts as never written
+    #[arg(long, group = "limits", value_name = "DURATION", value_parser = age)]
+    tombstone_age: Option<Duration>,
     /// Keep all entries, even if a policy with a shorter prefix has limits
     #[arg(long, group = "limits", conflicts_with_all = ["max_entries", "max_bytes", "max_age"])]
     keep_all: bool,
@@ -91,6 +94,9 @@ async fn set(out: Output, cluster: &ClusterArgs, args: SetArgs) -> Result<Exit, 
     (policy.max_entries, policy.max_bytes) = (args.max_entries, args.max_bytes);
     if let Some(age) = args.max_age {
         policy = policy.with_max_age(age);
+    }
+    if let Some(age) = args.tombstone_age {
+        policy = policy.with_tombstone_age(age);
     }
     policy.check().map_err(Failure::Usage)?;
     warn_if_pattern(out, &policy.prefix);

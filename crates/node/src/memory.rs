@@ -146,7 +146,8 @@ impl Memory {
         }
         Err(Error::memory_quota(format_args!(
             "{} of {} are in use, and this write needs {}{cause}; nothing was written. \
-             Truncate or delete shards, or give the nodes more memory or a higher memory_quota",
+             Truncate or delete shards, let tombstones expire with `headwater retention set --tombstone-age`, \
+             or give the nodes more memory or a higher memory_quota",
             ByteSize(stored + uncommitted),
             ByteSize(plan.quota),
             ByteSize(demand.added),

@@ -147,7 +147,12 @@ impl Error {
 
     /// The [`Error::InvalidArgument`] for a request id on a log that cannot store it.
     pub fn id_needs_format_4() -> Error {
-        Error::InvalidArgument(format!("a request id {FORMAT_4_NEEDED}"))
+        Error::needs_format_4("a request id")
+    }
+
+    /// Like [`Error::needs_format_3`], for log format 4.
+    pub fn needs_format_4(feature: &str) -> Error {
+        Error::InvalidArgument(format!("{feature} {FORMAT_4_NEEDED}"))
     }
 
     /// The [`Error::InvalidArgument`] for a request id whose receipt is for other contents.

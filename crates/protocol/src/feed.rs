@@ -100,7 +100,7 @@ impl FeedChange {
 pub struct FeedGap {
     /// The first 100 affected shards by name, each with its last removed seqno.
     pub shards: Vec<(ShardName, Seqno)>,
-    /// The number of affected shards.
+    /// The number of affected shards, without those whose tombstones have expired.
     pub shard_count: u64,
     /// False if the node could not tell for any of them whether the entries preceded the position.
     pub is_certain: bool,
@@ -112,6 +112,8 @@ impl fmt::Display for FeedGap {
         write!(f, "entries {verb} truncated or deleted before the feed reached them")?;
         if let Some((shard, last)) = self.shards.first() {
             write!(f, ": up to seqno {last} of shard {}", Name(shard.as_str()))?;
+        } else {
+            write!(f, ": tombstones have expired")?;
         }
         if self.shard_count > 1 {
             write!(f, " ({} shards in all)", self.shard_count)?;

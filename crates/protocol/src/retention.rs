@@ -13,6 +13,12 @@ use crate::wire::{Fields, put_text};
 pub const SHARD: &str = "@pg/.retention";
 /// No policy applies to the shards with this prefix.
 pub const EXEMPT: &str = "@pg/";
+/// Precedes a tombstone age, where protocol version 3 has a flag.
+const TOMBSTONE_AGE: u8 = 2;
+
+fn ms(age: Duration) -> u64 {
+    age.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+}
 
 /// Limits for **each** shard with a prefix. The RW removes a shard's oldest entries while it exceeds any of them, but never
 /// its head.
@@ -33,12 +39,21 @@ pub struct RetentionPolicy {
     /// How long to keep an entry after its commit time, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age_ms: Option<u64>,
+    /// How long to keep a deleted shard's tombstone, in milliseconds. Its name then counts as never written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tombstone_age_ms: Option<u64>,
 }
 
 impl RetentionPolicy {
     /// A policy without limits.
     pub fn new(prefix: impl Into<String>) -> RetentionPolicy {
-        RetentionPolicy { prefix: prefix.into(), max_entries: None, max_bytes: None, max_age_ms: None }
+        RetentionPolicy {
+            prefix: prefix.into(),
+            max_entries: None,
+            max_bytes: None,
+            max_age_ms: None,
+            tombstone_age_ms: None,
+        }
     }
 
     /// Limits the number of each shard's entries.
@@ -56,11 +71,18 @@ impl RetentionPolicy {
     /// Limits the age of entries. It is rounded up to milliseconds.
     #[must_use]
     pub fn with_max_age(self, age: Duration) -> RetentionPolicy {
-        let ms = age.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
-        RetentionPolicy { max_age_ms: Some(ms), ..self }
+        RetentionPolicy { max_age_ms: Some(ms(age)), ..self }
     }
 
-    /// Whether it has no limit.
+    /// Limits the age of tombstones, which needs log format 4. It is rounded up to milliseconds.
+    ///
+    /// A write or a reader that is delayed for longer cannot tell a deleted shard from a new one of the same name.
+    #[must_use]
+    pub fn with_tombstone_age(self, age: Duration) -> RetentionPolicy {
+        RetentionPolicy { tombstone_age_ms: Some(ms(age)), ..self }
+    }
+
+    /// Whether it keeps all entries. Tombstones can still expire.
     pub fn keeps_all(&self) -> bool {
         self.limits() == [None; 3]
     }
@@ -77,6 +99,8 @@ impl RetentionPolicy {
             // Other systems take 0 for "unlimited".
             Err("a retention limit must be above 0; omit it for no limit, or keep 1 entry for only the head"
                 .into())
+        } else if self.tombstone_age_ms == Some(0) {
+            Err("the tombstone age must be above 0; omit it to keep tombstones forever".into())
         } else {
             Ok(())
         }
@@ -88,6 +112,10 @@ impl RetentionPolicy {
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         put_text(out, &self.prefix);
+        if let Some(age) = self.tombstone_age_ms {
+            out.put_u8(TOMBSTONE_AGE);
+            out.put_u64_le(age);
+        }
         for limit in self.limits() {
             out.put_u8(limit.is_some().into());
             limit.into_iter().for_each(|limit| out.put_u64_le(limit));
@@ -96,7 +124,15 @@ impl RetentionPolicy {
 
     pub(crate) fn take(f: &mut Fields) -> Result<RetentionPolicy, Malformed> {
         let prefix = f.text()?;
+        let has_age = f.0.first() == Some(&TOMBSTONE_AGE);
+        let tombstone_age_ms = has_age.then(|| f.u8().and_then(|_| f.u64())).transpose()?;
         let mut limit = || f.flag()?.then(|| f.u64()).transpose();
-        Ok(RetentionPolicy { prefix, max_entries: limit()?, max_bytes: limit()?, max_age_ms: limit()? })
+        Ok(RetentionPolicy {
+            prefix,
+            max_entries: limit()?,
+            max_bytes: limit()?,
+            max_age_ms: limit()?,
+            tombstone_age_ms,
+        })
     }
 }

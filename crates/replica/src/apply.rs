@@ -9,7 +9,7 @@ use headwater_protocol::embedded::Selection;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::ReplicationPosition;
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_shard_log::{ShardLog, Violation};
+use headwater_shard_log::{ShardLog, StepKind, Violation};
 use headwater_timestamp::Layout;
 use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, RecentLog, Record, Unverified};
 use thiserror::Error;
@@ -57,6 +57,8 @@ pub struct Applier {
     unverified_since: Option<Instant>,
     /// The read lease's timestamps. A record is stamped here before it is reported as received (L8).
     table: Option<Arc<ReceivedTable>>,
+    /// With a table, no received record after this LSN expires a tombstone.
+    last_expiry: Lsn,
     quota: Quota,
     selection: Option<Selection>,
     recent: Option<Arc<RecentLog>>,
@@ -152,6 +154,7 @@ impl Applier {
             consistency_point,
             unverified_since: None,
             table: None,
+            last_expiry: Lsn::ZERO,
             quota,
             selection: None,
             recent: None,
@@ -177,6 +180,7 @@ impl Applier {
     /// checkpoint is inconsistent before `consistency_point`, so every slot starts after both (L8).
     pub(crate) fn track_received(&mut self, layout: Layout) -> Arc<ReceivedTable> {
         let floor = self.held.position().received.lsn.max(self.consistency_point);
+        self.last_expiry = floor;
         self.table.insert(Arc::new(ReceivedTable::new(layout, floor))).clone()
     }
 
@@ -192,6 +196,10 @@ impl Applier {
     /// Whether the disk queue accepts another record.
     pub(crate) fn has_room(&self) -> bool {
         self.copy.as_ref().is_none_or(LogCopy::has_room)
+    }
+
+    pub(crate) fn stop_throttling(&self) {
+        self.copy.iter().for_each(LogCopy::stop_throttling);
     }
 
     pub(crate) fn awaits_eviction(&self) -> bool {
@@ -234,11 +242,20 @@ impl Applier {
                     }
                     if let Some(table) = &self.table {
                         match record.record.plain() {
-                            AnyRecord::V1(Record::Change(change)) => table.stamp(change, record.end, log),
+                            AnyRecord::V1(Record::Change(change)) => table.stamp(
+                                change,
+                                record.end,
+                                (self.last_expiry <= self.held.applied.lsn).then_some(log),
+                            ),
                             AnyRecord::V1(Record::EpochStart(..) | Record::Close)
                             | AnyRecord::Format
                             | AnyRecord::Format4 => {}
-                            AnyRecord::Commit(steps) => table.stamp_commit(steps, record.end),
+                            AnyRecord::Commit(steps) => {
+                                if steps.first().is_some_and(|step| step.kind == StepKind::Expire) {
+                                    self.last_expiry = record.end;
+                                }
+                                table.stamp_commit(steps, record.end);
+                            }
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
                     }

@@ -102,6 +102,11 @@ impl ApplyPipeline {
         }
     }
 
+    /// W12: the records in the ring buffer of an ended link matter more than the disk's headroom.
+    pub(crate) fn stop_throttling(&self) {
+        self.inner.lock().applier.stop_throttling();
+    }
+
     /// Stops applying. Returns what is held, the log copy, and the error of a reader's step that the follower has not
     /// seen. What is held is on disk once the copy is dropped, which waits while the disk is full.
     pub fn close(&self) -> (Held, Option<LogCopy>, Option<ApplyError>) {

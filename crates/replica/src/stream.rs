@@ -260,6 +260,7 @@ impl<'a> LogStream<'a> {
 
     /// Receives the records that arrived before the link ended, because the RW may have acknowledged them.
     fn drain(&mut self) -> Result<(), ApplyError> {
+        self.upstream.pipeline.stop_throttling();
         let mut moved_at = Instant::now();
         while moved_at.elapsed() < DRAIN_MAX {
             let stepped = self.upstream.pipeline.step(&self.state.log, &self.state.positions)?;

@@ -9,7 +9,9 @@ use headwater_protocol::response::Reflects;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Served, ShardName};
 
 use crate::feed::{Effort, Meter, Reader, Sorted, WalSource};
-use crate::{Bounds, ColdStore, LogFormat, Pin, PrefixWatch, Shard, ShardLog, View, ViewScope, Watch, Whole};
+use crate::{
+    Bounds, ColdStore, Expired, LogFormat, Pin, PrefixWatch, Shard, ShardLog, View, ViewScope, Watch, Whole,
+};
 
 /// A [`ShardLog`] without the methods that block during a long commit. Shards and names are readable only through a
 /// [`View`], so a task cannot forget to wait (C3).
@@ -58,6 +60,18 @@ impl AsyncLog {
     #[inline]
     pub fn format(&self) -> u32 {
         self.0.format()
+    }
+
+    /// See [`ShardLog::last_expiry`].
+    #[inline]
+    pub fn last_expiry(&self) -> Lsn {
+        self.0.last_expiry()
+    }
+
+    /// See [`ShardLog::expired`].
+    #[inline]
+    pub fn expired(&self, prefix: &str) -> Expired {
+        self.0.expired(prefix)
     }
 
     /// See [`ShardLog::shard_count`].

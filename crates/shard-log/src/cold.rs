@@ -44,7 +44,8 @@ impl Cold {
 
     /// One entry with an LSN in `lsns`. It serves only to find that entry.
     pub(crate) fn of_one(seqno: u64, lsns: RangeInclusive<Lsn>) -> Cold {
-        let marks = Vec::from_iter(seqno.checked_sub(1).map(|before| (before, *lsns.start())));
+        let marked = seqno.checked_sub(1).or((lsns.start() == lsns.end()).then_some(0));
+        let marks = Vec::from_iter(marked.map(|marked| (marked, *lsns.start())));
         Cold {
             seqnos: seqno..seqno + 1,
             data_bytes: 0,
@@ -74,6 +75,17 @@ impl Cold {
     /// The LSN of the last entry. Up to the LSN at which the shard was loaded or last idle, it may be only an upper bound.
     pub fn last_lsn(&self) -> Lsn {
         self.last_lsn
+    }
+
+    /// Bounds on the LSNs of all entries. Those of any other shard that has had the name are outside them (T6).
+    #[inline]
+    pub fn lsns(&self) -> RangeInclusive<Lsn> {
+        self.marks.first().map_or(Lsn::ZERO, |(_, lsn)| *lsn)..=self.last_lsn
+    }
+
+    /// Whether a layer of `range` may have one of the entries.
+    pub fn may_overlap(&self, range: &Range<Lsn>) -> bool {
+        *self.lsns().start() <= range.end && (range.start == Lsn::ZERO || self.last_lsn > range.start)
     }
 
     /// Bounds on the LSN of one of the entries.
@@ -210,7 +222,10 @@ impl Cold {
     /// Sets the size of the entries that it had as `earlier`. If it has since lost some, that only tightens the bound.
     pub(crate) fn correct(&mut self, earlier: &Cold, data_bytes: u64) {
         // If an idle shard's head has returned to memory since, this is smaller than `earlier`, or starts after it.
-        if !self.is_exact && earlier.seqnos.contains(&self.seqnos.start) {
+        if !self.is_exact
+            && earlier.seqnos.contains(&self.seqnos.start)
+            && *self.lsns().start() <= earlier.last_lsn
+        {
             self.data_bytes = self.data_bytes.saturating_add(data_bytes).saturating_sub(earlier.data_bytes);
             self.is_exact = self.seqnos.start == earlier.seqnos.start;
         }

@@ -49,7 +49,7 @@ pub fn write(
         loop {
             let (mut names, more) = log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE as u32);
             for name in &names {
-                let (head, lsn) = write_entries(log, name, newest, out)?;
+                let Some((head, lsn)) = write_entries(log, name, newest, out)? else { continue };
                 write_bytes(out, SHARD, name.as_str().as_bytes())?;
                 write_numbers(out, [head.get(), lsn.get()])?;
             }
@@ -68,16 +68,16 @@ pub fn write_tombstone(name: &str, lsn: Lsn, out: &mut impl Write) -> io::Result
     write_numbers(out, [0, lsn.get()])
 }
 
-/// Writes up to `newest` entries, and returns the head and LSN of the shard or its tombstone.
+/// Writes up to `newest` entries, and returns the head and LSN of the shard or its tombstone, unless that has expired.
 ///
-/// Entries never change and seqnos never repeat (W10), so later slices extend the first. Entries that are removed
+/// Entries never change, so later slices extend the first. Entries that are removed
 /// meanwhile are left out: replay removes them before the consistency point.
 fn write_entries(
     log: &ShardLog,
     name: &ShardName,
     newest: u64,
     out: &mut impl Write,
-) -> io::Result<(Seqno, Lsn)> {
+) -> io::Result<Option<(Seqno, Lsn)>> {
     let first = |shard: &Shard| {
         let (bounds, cold) = (shard.bounds(), shard.cold().filter(|_| shard.is_idle()));
         let wanted = (bounds.head.get() + 1).saturating_sub(newest)..u64::MAX;
@@ -91,12 +91,13 @@ fn write_entries(
                 Ok(entries) if !entries.is_empty() => break (bounds, bytes, entries),
                 _ if log.bounds(name.as_str()) != Some(bounds) => continue,
                 Err(error) if !is_corruption(&error) => return Err(error),
-                _ => return write_lost(out, &read.cold).map(|()| (bounds.head, bounds.lsn)),
+                _ => return write_lost(out, &read.cold).map(|()| Some((bounds.head, bounds.lsn))),
             }
         }
-        // Without a tombstone, the shard has just been recreated.
-        if let Some(tombstone) = log.tombstone(name.as_str()) {
-            return Ok((tombstone.head, tombstone.lsn));
+        // The shard may have just been recreated.
+        let state = log.snapshot().info(name, |_| false);
+        if state.as_ref().is_none_or(|state| state.deleted) {
+            return Ok(state.map(|tombstone| (tombstone.head, tombstone.lsn)));
         }
     };
     let mut written = 0;
@@ -106,6 +107,9 @@ fn write_entries(
         entries.into_iter().try_for_each(|data| write_bytes(out, ENTRY, &data))?;
         let end = bounds.head.get() + 1 - written;
         let next = |now: &Shard| {
+            if now.is_newer_than(bounds.lsn) {
+                return Default::default();
+            }
             let resident =
                 slice(now.entries_from(Seqno::ZERO), now.bounds().head.get() + 1 - end, newest - written);
             let wanted = end.saturating_sub(newest - written)..end;
@@ -126,7 +130,7 @@ fn write_entries(
             ((resident, _), _) => resident,
         };
     }
-    Ok((bounds.head, bounds.lsn))
+    Ok(Some((bounds.head, bounds.lsn)))
 }
 
 fn read_cold(log: &ShardLog, read: &ColdRead) -> io::Result<Vec<Bytes>> {
@@ -202,7 +206,11 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                     log.install_tombstone(name, head, lsn);
                 }
             }
-            END if entries.is_empty() && lost.is_none() => return Ok((log, Lsn::new(read_number(input)?))),
+            END if entries.is_empty() && lost.is_none() => {
+                let consistency_point = Lsn::new(read_number(input)?);
+                log.assume_expiry(consistency_point);
+                return Ok((log, consistency_point));
+            }
             tag => return Err(invalid(format_args!("unexpected tag {tag}"))),
         }
     }

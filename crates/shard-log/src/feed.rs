@@ -258,6 +258,7 @@ impl Reader {
             Some(schedule) => walk.visit_due(schedule)?,
             None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix)).map(|()| 0)?,
         };
+        self.prefixes.iter().for_each(|prefix| walk.check_expiry(prefix));
         if walk.needs_wal {
             self.effort = Effort::Wal;
             return Ok(None);

@@ -5,7 +5,7 @@
 //! network, clock or timestamps.
 //!
 //! - A shard is one interval `[lo, head]`, never empty, and appears together with its name. A deletion
-//!   replaces it with a [`Tombstone`].
+//!   replaces it with a [`Tombstone`]. Once that has [expired](Expired), the name and its seqnos can be reused.
 //! - From log format 3 on, each new entry keeps the LSN and time of its record, and each shard its latest [`Removal`].
 //! - A log with a [`ColdStore`] can evict a shard's oldest entries, and from log format 4 on its head too. The shard is
 //!   then *idle* (H11). Names and bounds are always in memory (H1).
@@ -26,6 +26,7 @@ mod cold;
 mod store;
 mod shard;
 mod removal;
+mod expiry;
 mod receipts;
 mod map;
 mod names;
@@ -45,6 +46,7 @@ pub mod retention;
 pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;
 pub use cold::Cold;
+pub use expiry::Expired;
 pub use format::LogFormat;
 pub use log::{Applied, Census, HeadCensus, Pin, RecordApplier, ShardLog, Snapshot};
 pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory, tombstone_memory};

@@ -1,6 +1,7 @@
 mod busy;
 mod commit;
 mod evict;
+mod expire;
 mod idle;
 mod pin;
 mod prefetch;
@@ -20,6 +21,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
+use crate::expiry::Scopes;
 use crate::map::{Map, hash_of};
 use crate::memory::{checkpoint_overhead, entries_memory, metas_memory, tombstone_memory};
 use crate::names::{Names, Tombstone};
@@ -52,7 +54,7 @@ const FREED_HERE: usize = 50_000;
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`. The idle shards and the tombstones are
 ///   in `packed`.
-/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `packed` or `evicted`.
+/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `packed`, `evicted` or `scopes`.
 /// - `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
@@ -72,6 +74,8 @@ pub struct ShardLog {
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
     deleted: AtomicU64,
+    last_expiry: AtomicU64,
+    scopes: Mutex<Scopes>,
     has_commits: AtomicBool,
     meta_since: AtomicU64,
     format_4_since: AtomicU64,
@@ -121,6 +125,8 @@ impl ShardLog {
             restored_at: CachePadded::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
+            last_expiry: AtomicU64::new(0),
+            scopes: Mutex::default(),
             has_commits: AtomicBool::new(false),
             meta_since: AtomicU64::new(record::NEVER),
             format_4_since: AtomicU64::new(record::NEVER),
@@ -195,6 +201,10 @@ impl ShardLog {
         let mut replaced = None;
         self.remove_tombstone(&name, hash, &mut map);
         self.unpack(&name, hash, &mut map, &mut names);
+        // T6: its removal may be that of an earlier shard of this name. It stays only if it can hide no entry.
+        let own =
+            map.take_removal(hash, name.as_str()).filter(|own| own.is_exact && own.last < shard.bounds().lo);
+        own.into_iter().for_each(|own| map.set_removal(hash, &name, own));
         match map.get_mut(hash, name.as_str()) {
             Some(there) => replaced = Some(std::mem::replace(there, shard)),
             None => self.insert(&name, shard, hash, &mut map, &mut names),

@@ -17,7 +17,7 @@ pub struct Tombstone {
     pub lsn: Lsn,
 }
 
-/// Invariant: a name that was ever written is in exactly one of `active` and the two [`Packed`] tables.
+/// Invariant: the name of a shard or tombstone is in exactly one of `active` and the two [`Packed`] tables.
 #[derive(Default)]
 pub(crate) struct Names {
     /// The shards whose heads are in memory.

@@ -110,7 +110,7 @@ impl PrefixWatch {
     }
 
     /// No change that is waiting has a lower LSN.
-    pub(crate) fn first_lsn(&self) -> Lsn {
+    pub fn first_lsn(&self) -> Lsn {
         self.group.backlog.lock().first_lsn(self.id)
     }
 

@@ -1,5 +1,7 @@
 //! What the log remembers of a shard's removed entries (O3).
 
+use std::ops::RangeInclusive;
+
 use headwater_protocol::feed::Cursor;
 use headwater_protocol::{EntryMeta, Lsn, PackedMeta, Seqno, ShardName};
 
@@ -55,10 +57,10 @@ impl Removal {
         Removal { entry, is_exact: true, lsn_min: Lsn::ZERO, ..self }
     }
 
-    /// Whether it is later than `other`, or more exact. Seqnos never repeat (W10).
+    /// Whether it is later than `other`, or more exact. Within one record, seqnos give the order.
     #[inline]
     pub(crate) fn supersedes(&self, other: &Removal) -> bool {
-        (self.last, self.is_exact) > (other.last, other.is_exact)
+        (self.meta.lsn(), self.last, self.is_exact) > (other.meta.lsn(), other.last, other.is_exact)
     }
 
     /// The one of the two that a shard keeps.
@@ -71,9 +73,14 @@ impl Removal {
         self.lsn_min > cursor.lsn && cursor.since_ms == 0
     }
 
+    /// Bounds on the LSN of its last entry.
+    pub fn lsns(&self) -> RangeInclusive<Lsn> {
+        self.lsn_min..=self.entry.lsn()
+    }
+
     /// The read of its last entry, which stays in its layer until compaction.
     pub(crate) fn lookup(&self, shard: &ShardName) -> ColdRead {
-        let cold = Cold::of_one(self.last.get(), self.lsn_min..=self.entry.lsn());
+        let cold = Cold::of_one(self.last.get(), self.lsns());
         ColdRead::new(shard, &cold, cold.seqnos(), false, 1)
     }
 

@@ -1,7 +1,7 @@
 //! Finds the entries that a retention policy removes. `docs/retention.md` has the T rules.
 //!
 //! T2: a cut is derived from one instant of its shard. Later appends and truncates only move the right cut further, so it
-//! can be applied at any later time.
+//! can be applied at any time before the shard's tombstone expires.
 
 mod search;
 
@@ -11,7 +11,7 @@ use headwater_protocol::clock::{MISDATED_MAX, Misdated};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName};
 
-use crate::{Cold, Shard, ShardLog};
+use crate::{Cold, Shard, ShardLog, Tombstone};
 use search::Goal;
 pub use search::Search;
 
@@ -56,6 +56,13 @@ impl Limits {
         let time_ms = if time_ms == UNDATED { self.undated_ms } else { time_ms };
         let time_ms = self.misdated.iter().map(|period| period.correct(time_ms)).fold(time_ms, u64::max);
         time_ms.saturating_add(self.age_ms.unwrap_or(u64::MAX))
+    }
+
+    /// A shard's tombstone, and the last time at which an age limit of `age_ms` keeps it. `None` if it has no settled one.
+    pub fn tombstone(self, log: &ShardLog, name: &ShardName, age_ms: u64) -> Option<(Tombstone, u64)> {
+        let tombstone = log.tombstone(name.as_str()).filter(|tombstone| tombstone.lsn <= self.settled)?;
+        let time_ms = log.removal(name.as_str()).map_or(UNDATED, |removal| time_of(removal.meta));
+        Some((tombstone, Limits { age_ms: Some(age_ms), ..self }.expiry(time_ms)))
     }
 
     fn has_expired(&self, time_ms: u64) -> bool {

@@ -20,17 +20,19 @@ pub enum StepKind {
     Delete = 3,
     /// Replaces a tombstone with an entry above its head.
     Recreate = 4,
+    /// Removes a tombstone, after which the name counts as never written (T6). It needs log format 4.
+    Expire = 5,
 }
 
 impl StepKind {
-    /// The kind with this code.
+    /// The kind with this code in a commit record. An expiry has its own encoding.
     pub fn from_code(code: u8) -> Option<StepKind> {
         [StepKind::Append, StepKind::Truncate, StepKind::Delete, StepKind::Recreate]
             .into_iter()
             .find(|kind| *kind as u8 == code)
     }
 
-    /// Whether it adds an entry. The other kinds remove entries.
+    /// Whether it adds an entry. The other kinds remove entries or a tombstone.
     pub fn adds(self) -> bool {
         matches!(self, StepKind::Append | StepKind::Recreate)
     }
@@ -42,6 +44,7 @@ impl StepKind {
             StepKind::Truncate => "truncate",
             StepKind::Delete => "delete",
             StepKind::Recreate => "recreate",
+            StepKind::Expire => "expire",
         }
     }
 }
@@ -59,7 +62,7 @@ pub struct Step {
     pub first: Seqno,
     /// The added entry, or the last removed one.
     pub last: Seqno,
-    /// The added entry's bytes, in their own allocation; empty if it removes entries.
+    /// The added entry's bytes, in their own allocation; empty if it removes entries. For an expiry, its scope.
     pub data: Bytes,
 }
 
@@ -74,6 +77,13 @@ impl Step {
     pub fn removing(kind: StepKind, shard: ShardName, first: Seqno, last: Seqno) -> Step {
         debug_assert!(!kind.adds() && first <= last);
         Step { kind, shard, first, last, data: Bytes::new() }
+    }
+
+    /// The expiry of a tombstone at `head`. The log [remembers](crate::ShardLog::expired) only its *scope*: the first
+    /// `scope_bytes` of its name. Panics if the name is shorter.
+    pub fn expiring(shard: ShardName, head: Seqno, scope_bytes: usize) -> Step {
+        let data = Bytes::copy_from_slice(&shard.as_str().as_bytes()[..scope_bytes]);
+        Step { kind: StepKind::Expire, shard, first: head, last: head, data }
     }
 
     /// The seqnos whose pages it must stamp (R3). A deletion includes the seqno past the head, the only one

@@ -1,6 +1,6 @@
 //! One pass over the shards that have a policy, in name order.
 //!
-//! It plans a page of shards on a blocking thread, and commits their truncates before it plans the next. Its memory and
+//! It plans a page of shards on a blocking thread, and commits their removals before it plans the next. Its memory and
 //! its share of the writes in flight are therefore bounded.
 
 use std::ops::ControlFlow;
@@ -12,14 +12,16 @@ use headwater_node::{Reply, Stop};
 use headwater_protocol::commit::{Effect, Operation, Outcome};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::ShardLog;
 use headwater_shard_log::retention::{self, Limits, Plan};
+use headwater_shard_log::{ShardLog, Step};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::clock::ExpiryTime;
 use crate::config::RING_ENTRIES_MIN;
 use crate::service::Rw;
+use crate::write::condition::CommitCondition;
+use crate::write::writer::{Decided, Writer};
 
 const PAGE_SHARDS: u32 = 1024;
 /// The most bytes of expired entries that planning one page reads from history files. The rest is left for the next
@@ -33,6 +35,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// Appends removals under the policies of an LSN.
+type Decide<T> = fn(&Writer, Lsn, Vec<T>, CommitCondition) -> Decided;
+
 pub(super) struct Pass {
     time: ExpiryTime,
     settled: Lsn,
@@ -42,6 +47,8 @@ pub(super) struct Pass {
     /// The last name of the current page.
     after: Option<ShardName>,
     plans: Vec<Plan>,
+    /// The page's tombstones that expire, with their LSNs.
+    tombstones: Vec<(Step, Lsn)>,
     /// The time spent on planning.
     pub(super) searched: Duration,
     /// No further pass is needed up to this time, unless the log changes.
@@ -62,6 +69,7 @@ impl Pass {
             version: Lsn::ZERO,
             after: None,
             plans: Vec::new(),
+            tombstones: Vec::new(),
             searched: Duration::ZERO,
             valid_until_ms: u64::MAX,
             has_backlog: false,
@@ -75,34 +83,44 @@ impl Pass {
                 return std::future::pending().await;
             };
             pass = planned;
-            if pass.plans.is_empty() {
+            if pass.plans.is_empty() && pass.tombstones.is_empty() {
                 return pass;
             }
-            if pass.truncate(rw).await.is_break() {
+            if pass.remove(rw).await.is_break() {
                 return Pass { valid_until_ms: 0, ..pass };
             }
         }
     }
 
-    /// Plans pages until one needs a truncate. At the end of the pass, it leaves no plans.
+    /// Plans pages until one needs a removal. At the end of the pass, it leaves no plans.
     fn plan(mut self, log: &ShardLog, stop: &Stop) -> Pass {
         let began = Instant::now();
         while let Some(names) = self.next_page(log).filter(|_| !stop.is_stopped()) {
-            let plan = |name: &ShardName| {
-                let policy = self.policies.of(name.as_str())?;
-                let limits = Limits::new(policy, self.time.now_ms, self.policies.undated_ms, self.settled);
-                Plan::new(log, name, limits.with_misdated(&self.time.misdated))
-            };
-            self.plans = names.iter().filter_map(plan).collect();
+            names.into_iter().for_each(|name| self.plan_name(log, name));
             if let Err(error) = retention::complete(log, &mut self.plans, PAGE_BYTES, &|| stop.is_stopped()) {
                 self.error.get_or_insert(error.to_string());
             }
-            if self.plans.iter().any(|plan| plan.cut().is_some()) {
+            if !self.tombstones.is_empty() || self.plans.iter().any(|plan| plan.cut().is_some()) {
                 break;
             }
         }
         self.searched += began.elapsed();
         self
+    }
+
+    fn plan_name(&mut self, log: &ShardLog, name: ShardName) {
+        let Some(policy) = self.policies.of(name.as_str()) else { return };
+        let limits = Limits::new(policy, self.time.now_ms, self.policies.undated_ms, self.settled);
+        let limits = limits.with_misdated(&self.time.misdated);
+        match policy.tombstone_age_ms.and_then(|age_ms| limits.tombstone(log, &name, age_ms)) {
+            Some((tombstone, kept_ms)) if self.time.now_ms > kept_ms => {
+                let scope_bytes = self.policies.scope_bytes(name.as_str());
+                self.tombstones.push((Step::expiring(name, tombstone.head, scope_bytes), tombstone.lsn));
+            }
+            Some((_, kept_ms)) => self.valid_until_ms = self.valid_until_ms.min(kept_ms),
+            None if policy.keeps_all() => {}
+            None => self.plans.extend(Plan::new(log, &name, limits)),
+        }
     }
 
     /// Ends the current page, and returns its unfinished shards or else the next page.
@@ -126,29 +144,48 @@ impl Pass {
         let after = self.after.as_ref().map_or("", ShardName::as_str);
         let is_ahead =
             |policy: &&RetentionPolicy| *policy.prefix > *after || after.starts_with(&policy.prefix);
+        let expires = |policy: &RetentionPolicy| policy.tombstone_age_ms.is_some();
         // Policies are sorted by prefix, so the first one with shards after `after` yields the lowest names.
-        let limited = self.policies.all().iter().filter(is_ahead).filter(|policy| !policy.keeps_all());
+        let limited = self
+            .policies
+            .all()
+            .iter()
+            .filter(is_ahead)
+            .filter(|policy| !policy.keeps_all() || expires(policy));
+        let list = if self.policies.all().iter().any(expires) { ShardLog::names } else { ShardLog::shards };
         let names = limited
-            .map(|policy| log.shards(&policy.prefix, Some(after), PAGE_SHARDS).0)
+            .map(|policy| list(log, &policy.prefix, Some(after), PAGE_SHARDS).0)
             .find(|names| !names.is_empty())?;
         self.after = names.last().cloned();
         Some(names)
     }
 
-    /// Commits the page's truncates, unless the wall clock is set back to before the pass (T5).
-    async fn truncate(&mut self, rw: &Arc<Rw>) -> ControlFlow<()> {
+    /// Commits the page's removals, unless the wall clock is set back to before the pass (T5).
+    async fn remove(&mut self, rw: &Arc<Rw>) -> ControlFlow<()> {
         let truncate =
             |plan: &Plan| Some(Operation::Truncate { cut: plan.cut()?, shard: plan.shard.clone() });
         let truncates = Vec::from_iter(self.plans.iter().filter_map(truncate));
-        let longest = truncates.iter().map(|truncate| truncate.shard().as_str().len()).max().unwrap_or(0);
+        self.commit_all(rw, truncates, Operation::shard, Writer::expire).await?;
+        let tombstones = std::mem::take(&mut self.tombstones);
+        self.commit_all(rw, tombstones, |(step, _)| &step.shard, Writer::expire_tombstones).await
+    }
+
+    async fn commit_all<T: Clone + Send + 'static>(
+        &mut self,
+        rw: &Arc<Rw>,
+        removals: Vec<T>,
+        shard: fn(&T) -> &ShardName,
+        decide: Decide<T>,
+    ) -> ControlFlow<()> {
+        let longest = removals.iter().map(|removal| shard(removal).as_str().len()).max().unwrap_or(0);
         let fitting = (rw.wal.ring().bytes() / RING_ENTRIES_MIN) as usize / (longest + STEP_BYTES);
-        for batch in truncates.chunks(fitting.min(COMMIT_SHARDS)) {
+        for batch in removals.chunks(fitting.min(COMMIT_SHARDS)) {
             let (began, mut pause, earlier_error) = (Instant::now(), RETRY_MIN, rw.retention.status().error);
             loop {
                 if headwater_wal::now_ms() < self.time.now_ms {
                     return ControlFlow::Break(());
                 }
-                let reply = commit(rw, self.version, batch.to_vec()).await;
+                let reply = commit(rw, self.version, batch.to_vec(), decide).await;
                 // Retry soon after a conflict: setting an unchanged policy can cause one, but triggers no new pass.
                 self.has_backlog |= matches!(reply, Reply::Commit(Outcome::Conflict { .. }));
                 let Reply::Error(error) = reply else { break };
@@ -165,11 +202,11 @@ impl Pass {
 }
 
 /// Commits in the default mode. It is safe to repeat.
-async fn commit(rw: &Arc<Rw>, version: Lsn, truncates: Vec<Operation>) -> Reply {
+async fn commit<T: Send + 'static>(rw: &Arc<Rw>, version: Lsn, removals: Vec<T>, decide: Decide<T>) -> Reply {
     let counted = rw.clone();
     let handled =
         rw.schedule_decision(false, None, Instant::now() + COMMIT_TIMEOUT, move |writer, condition| {
-            let decided = writer.expire(version, truncates, condition);
+            let decided = decide(writer, version, removals, condition);
             // Counted now, because the record stays in the log even if its reply times out.
             if let Reply::Commit(Outcome::Committed { effects, .. }) = &decided.reply {
                 let removed =

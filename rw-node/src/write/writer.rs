@@ -235,6 +235,10 @@ pub(crate) struct Writer {
 struct State {
     appender: Appender,
     tentative: HashMap<ShardName, Tentative>,
+    /// The names and LSNs of tombstones whose expiry is appended. It may outlast them.
+    expiring: HashMap<ShardName, Lsn>,
+    /// The LSN of this epoch's last expiry.
+    last_expiry: Lsn,
     in_flight: VecDeque<InFlight>,
     /// The receipts of the records that are not visible yet. They move to the shard log under the writer lock.
     receipts: Receipts,
@@ -263,6 +267,8 @@ impl Writer {
         let state = State {
             appender,
             tentative: HashMap::new(),
+            expiring: HashMap::new(),
+            last_expiry: Lsn::ZERO,
             in_flight: VecDeque::new(),
             receipts: Receipts::unbounded(),
             taken: Lsn::ZERO,
@@ -352,16 +358,13 @@ impl State {
         if let Some(tentative) = self.tentative.get(shard) {
             return Some(*tentative);
         }
-        // A shard that is not tentative has no record left to apply, so these two lookups see the same state.
+        // A shard that is not tentative has at most an expiry left to apply, so these two lookups see the same state.
         if let Some(b) = log.bounds(shard.as_str()) {
             return Some(Tentative { lo: b.lo, head: b.head, lsn: b.lsn, deleted: false });
         }
-        log.tombstone(shard.as_str()).map(|t| Tentative {
-            lo: t.head,
-            head: t.head,
-            lsn: t.lsn,
-            deleted: true,
-        })
+        log.tombstone(shard.as_str())
+            .filter(|t| self.expiring.get(shard) != Some(&t.lsn))
+            .map(|t| Tentative { lo: t.head, head: t.head, lsn: t.lsn, deleted: true })
     }
 
     /// Appends the record of `write`. Every write goes through here.

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use headwater_protocol::{Lsn, PackedMeta, Seqno, ShardName, formats};
 use headwater_shard_log::{
-    Cold, ColdRead, ColdStore, Removal, ShardLog, entries_memory, metas_memory, shard_memory,
+    Cold, ColdRead, ColdStore, Expired, Removal, ShardLog, entries_memory, metas_memory, shard_memory,
     tombstone_memory,
 };
 
 use super::blocks::Blocks;
 use super::layout::{Opened, REMOVAL_HEADER, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, corrupt, word};
-use super::{Info, Metadata, receipts};
+use super::{Info, Metadata, expired, receipts};
 use crate::bounded::Budget;
 use crate::error::{CheckpointFlaw, FileError, OpenError};
 use crate::layers::{LayerStore, Limits};
@@ -83,12 +83,16 @@ fn install_all(
     if let Some(since) = opened.format.format_4_since {
         log.record(since, None).start_format(formats::EPOCH_IDS);
     }
-    let mut previous = None;
+    let (mut previous, mut sweep) = (None, expired::Sweep::new(log, opened));
     while !blocks.at_end() {
         let mut shard = match Item::read(&mut blocks, opened, budget, log.memory_bytes())? {
             Item::Shard(shard) => shard,
             Item::Receipts(page) => {
                 page.install(log);
+                continue;
+            }
+            Item::Expired((scope, expired)) => {
+                log.install_expired(&scope, expired);
                 continue;
             }
             Item::Removal(removal) => {
@@ -97,6 +101,7 @@ fn install_all(
                 continue;
             }
         };
+        sweep.advance_to(Some(&shard.name));
         previous = Some(shard.name.clone());
         if shard.is_tombstone() {
             log.install_tombstone(shard.name, shard.lo, shard.lsn);
@@ -133,6 +138,7 @@ fn install_all(
             CheckpointFlaw::Content("the trailer's counts do not match the contents"),
         ));
     }
+    sweep.advance_to(None);
     Ok(())
 }
 
@@ -179,7 +185,7 @@ pub fn resident_memory(path: &Path) -> Result<u64, OpenError> {
             Item::Shard(Shard { name, cold, .. }) => {
                 shard_memory(&name) + cold.as_ref().map_or(0, Cold::memory)
             }
-            Item::Removal(_) | Item::Receipts(_) => 0,
+            Item::Removal(_) | Item::Receipts(_) | Item::Expired(_) => 0,
         });
     }
     Ok(memory)
@@ -191,6 +197,7 @@ enum Item {
     /// The latest removal from the previous shard.
     Removal(Removal),
     Receipts(receipts::Page),
+    Expired((Vec<u8>, Expired)),
 }
 
 impl Item {
@@ -204,6 +211,9 @@ impl Item {
         let header = Shard::read_header(blocks)?;
         if header.head == receipts::MARK && opened.format.format_4_since.is_some() {
             return receipts::Page::read(header, blocks, opened.info.from.lsn).map(Item::Receipts);
+        }
+        if header.head == expired::MARK && opened.format.format_4_since.is_some() {
+            return expired::read(header, blocks, opened.info.whole).map(Item::Expired);
         }
         let Some(since) = opened.format.meta_since.filter(|_| header.encode() == REMOVAL_HEADER) else {
             return Shard::read(header, blocks, opened, budget, used).map(Item::Shard);
@@ -322,7 +332,8 @@ impl Shard {
                 }
                 let data = blocks.entry()?;
                 shard.data_bytes += data.len() as u64;
-                let data = if budget.needs(&shard.name, seqno) { data } else { Bytes::new() };
+                let lsn = shard.metas.back().map_or(Lsn::ZERO, |meta| meta.lsn());
+                let data = if budget.needs(&shard.name, seqno, lsn) { data } else { Bytes::new() };
                 loaded +=
                     entries_memory(1, data.len() as u64) + metas_memory((!shard.metas.is_empty()).into());
                 budget.check(used + loaded, &opened.info.path)?;

@@ -16,7 +16,7 @@ use super::layout::{
     BLOCK_BYTES, CHECKSUM_BYTES, REMOVAL_HEADER, RUN_ENTRIES_MAX, RunHeader, encode_head, encode_trailer,
     file_bytes, file_name,
 };
-use super::{Info, Metadata, receipts};
+use super::{Info, Metadata, expired, receipts};
 use crate::durable::{flush_all, flush_data};
 use crate::error::FileError;
 use crate::record::now_ms;
@@ -134,6 +134,11 @@ fn create(
     let mut shards = ShardWriter { log, blocks, run, shards: 0, entries: 0, data_bytes: 0, newest };
     receipts::write(log, metadata.from.lsn, |bytes| shards.blocks.put(bytes))?;
     shards.write_all()?;
+    // T7: read after the shards, so that the scopes and the consistency point cover every name that was missing.
+    for (scope, expired) in log.expired_scopes() {
+        shards.newest = shards.newest.max(expired.lsn);
+        shards.blocks.put(&expired::encode(&scope, expired))?;
+    }
     // Start over if the log has begun to use a later format or eviction since the header was written, because the
     // header must declare them. Each begins only once, so there are at most four restarts.
     if (log.features(), uses_layers()) != (format, has_layers) {
@@ -227,6 +232,10 @@ impl ShardWriter<'_> {
                 self.write_tombstone(name, tombstone)?;
                 return self.write_removal(self.log.removal(name.as_str()));
             }
+            if self.log.snapshot().info(name, |_| false).is_none() {
+                // Its tombstone has expired.
+                return Ok(());
+            }
         };
         self.newest = self.newest.max(lsn);
         let (mut entries, mut data_bytes) = (0, 0);
@@ -259,6 +268,10 @@ impl ShardWriter<'_> {
             let Some(next) = Seqno::new(end).ok().filter(|next| *next <= head) else { break };
             let run = &mut self.run;
             let next_run = |shard: &Shard| {
+                if shard.is_newer_than(lsn) {
+                    run.entries = 0;
+                    return shard.bounds().lsn;
+                }
                 run.take_from(shard, next.max(shard.first_resident()), head);
                 // Loading discards the runs before a gap, so the run after one describes all evicted entries again.
                 cold = shard

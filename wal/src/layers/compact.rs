@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::{Cold, Removal, ShardLog};
+use headwater_shard_log::{Cold, Removal, Shard, ShardLog};
 use tracing::info;
 
 use super::clustering::{self, Fragments};
@@ -58,17 +58,19 @@ struct Recount {
     data_bytes: u64,
 }
 
-/// The seqno below which a shard's entries are removed. It is 0 for an unknown shard, because the state may not have
-/// applied the records that a layer already has.
+/// The seqno below which the entries of a name in `layer` are removed. In log format 4, the state must have applied the
+/// layer's range, because seqnos can repeat. Before that, it may be behind the layer.
 ///
-/// Also returns the shard's latest removal, if the metadata of the last removed entry has yet to be read from a layer.
-pub(super) fn lowest(log: &ShardLog, shard: &[u8]) -> (u64, Option<Removal>) {
-    let shard = str::from_utf8(shard).unwrap_or_default();
-    let (lowest, removal) =
-        log.read_with_removal(shard, |shard, removal| (shard.map(|shard| shard.bounds().lo.get()), removal));
+/// Also returns the shard's latest removal, if the layer may have the last removed entry and its metadata is still needed.
+pub(super) fn lowest(log: &ShardLog, layer: &Layer, shard: &[u8]) -> (u64, Option<Removal>) {
+    let (shard, end) = (str::from_utf8(shard).unwrap_or_default(), layer.name.to);
+    // T6: no layer gets an entry of a name that has expired by its end, so it never mixes two shards of one name.
+    let of = |shard: &Shard| if shard.is_newer_than(end) { u64::MAX } else { shard.bounds().lo.get() };
+    let (lowest, removal) = log.read_with_removal(shard, |shard, removal| (shard.map(of), removal));
+    let lowest = lowest.or((log.last_expiry() > Lsn::ZERO).then_some(u64::MAX));
     let lowest = lowest.or(removal.map(|removal| removal.last.get() + 1));
     let lowest = lowest.or_else(|| Some(log.tombstone(shard)?.head.get() + 1)).unwrap_or(0);
-    (lowest, removal.filter(|removal| !removal.is_exact))
+    (lowest, removal.filter(|removal| !removal.is_exact && *removal.lsns().start() <= end))
 }
 
 impl Worker {
@@ -199,9 +201,9 @@ impl Worker {
         let sources = layers.iter().zip(usages).filter(|(_, usage)| usage.is_none_or(|usage| usage.live > 0));
         let sources = Vec::from_iter(sources.map(|(layer, _)| layer.clone()));
         let range = layers[0].name.from..layers[layers.len() - 1].name.to;
-        let lowest = |shard: &[u8]| {
+        let lowest = |layer: &Layer, shard: &[u8]| {
             // O3: keep a truncate's last removed entry until its LSN is known, which feeds need to detect gaps.
-            let (lowest, inexact) = lowest(&self.log, shard);
+            let (lowest, inexact) = lowest(&self.log, layer, shard);
             self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
         };
         self.store.merge(range, &sources, lowest)?.publish(self.durable_horizon()?)
@@ -212,6 +214,12 @@ impl Worker {
         let until = Instant::now() + RETRY;
         while !self.store.has_room() && Instant::now() < until && self.sleep(TICK) {}
         self.store.has_room()
+    }
+
+    /// Whether the state may still have an earlier shard under one of the layer's names, or none yet (T6).
+    fn is_ahead(&self, layer: &Layer) -> bool {
+        self.log.features().format_4_since.is_some()
+            && (self.progress)().is_none_or(|progress| progress.applied < layer.name.to)
     }
 
     /// A3: only the RW rewrites an offloaded layer, and only if the result will supersede it in the archive.
@@ -253,6 +261,9 @@ impl Worker {
         drop(working);
         while let Some(layer) = &self.store.layer_after(done).filter(|_| done < end) {
             self.check_stop()?;
+            if self.is_ahead(layer) {
+                break;
+            }
             let reach = if skipped.is_some() { Reach::Disk } else { Reach::Mirror };
             let mut found = Fragments::default();
             let usage = self
@@ -295,7 +306,7 @@ impl Worker {
     ) -> io::Result<Usage> {
         let (mut cursor, mut usage) = (self.store.cursor(layer, reach)?, Usage::default());
         while cursor.advance()? {
-            let (lowest, inexact) = lowest(&self.log, &cursor.run().shard);
+            let (lowest, inexact) = lowest(&self.log, layer, &cursor.run().shard);
             if let Some(removal) = inexact.filter(|removal| cursor.run().seqnos.contains(&removal.last.get()))
                 && let Ok(name) = ShardName::from_bytes(&cursor.run().shard)
                 && let Some((_, entry)) =
@@ -314,7 +325,10 @@ impl Worker {
                 continue;
             };
             let counted = recount.next..seqnos.end.min(recount.cold.seqnos().end);
-            if seqnos.contains(&recount.next) && !counted.is_empty() {
+            if seqnos.contains(&recount.next)
+                && !counted.is_empty()
+                && recount.cold.may_overlap(&layer.name.range())
+            {
                 recount.data_bytes += if counted == seqnos {
                     data_bytes
                 } else {

@@ -56,7 +56,7 @@ impl Write for Output<'_> {
 }
 
 /// A file that is deleted unless it has been renamed.
-struct TempFile(PathBuf);
+pub(super) struct TempFile(pub(super) PathBuf);
 
 impl Drop for TempFile {
     fn drop(&mut self) {
@@ -91,8 +91,15 @@ impl<'a> Draft<'a> {
 
     /// Completes the file, and adds it to the store. Recovery must be certain to reach `horizon` (H5).
     pub(super) fn publish(self, horizon: Lsn) -> Result<(), FileError> {
+        let store = self.store;
+        let (temp, name) = self.finish(horizon)?;
+        store.publish(&temp.0, name)
+    }
+
+    /// Completes the file, which is deleted unless it is published.
+    pub(super) fn finish(self, horizon: Lsn) -> Result<(TempFile, LayerName), FileError> {
         let checksum = self.writer.finish().map_err(FileError::of("write", &self.temp.0))?;
-        self.store.publish(&self.temp.0, LayerName::new(self.range, horizon, checksum))
+        Ok((self.temp, LayerName::new(self.range, horizon, checksum)))
     }
 }
 
@@ -110,31 +117,52 @@ impl LayerStore {
 
     /// Moves a durable file into the store, and deletes the layers that it replaces.
     pub(super) fn publish(&self, file: &Path, name: LayerName) -> Result<(), FileError> {
+        self.publish_all(name.range(), &[(file, name)])
+    }
+
+    /// Like [`LayerStore::publish`], for layers that replace those within `range`. After a crash, recovery prefers the latter.
+    pub(super) fn publish_all(
+        &self,
+        range: Range<Lsn>,
+        files: &[(&Path, LayerName)],
+    ) -> Result<(), FileError> {
         // Open the directory before the rename. Running out of descriptors after it would leave a layer's file that the
         // store does not know about.
-        let dir = File::open(&self.dir).map_err(FileError::of("open", &self.dir))?;
-        let layer =
-            Layer::new(&self.dir, name, fs::metadata(file).map_err(FileError::of("inspect", file))?.len());
-        fs::rename(file, &layer.path).map_err(FileError::of("rename a file to", &layer.path))?;
-        if let Err(error) = flush_all(&dir) {
-            if self.layers().iter().all(|listed| listed.path != layer.path) {
-                // Undo the rename, or each failed attempt would leave an unused file until the next start.
-                let _ = fs::rename(&layer.path, file);
+        let (dir, mut layers) =
+            (File::open(&self.dir).map_err(FileError::of("open", &self.dir))?, Vec::new());
+        let moved = files.iter().try_for_each(|(file, name)| {
+            let layer = Layer::new(
+                &self.dir,
+                *name,
+                fs::metadata(file).map_err(FileError::of("inspect", file))?.len(),
+            );
+            fs::rename(file, &layer.path).map_err(FileError::of("rename a file to", &layer.path))?;
+            layers.push(layer);
+            Ok(())
+        });
+        if let Err(error) = moved.and_then(|()| flush_all(&dir).map_err(FileError::of("flush", &self.dir))) {
+            for (layer, (file, _)) in layers.iter().zip(files) {
+                if self.layers().iter().all(|listed| listed.path != layer.path) {
+                    // Undo the rename, or each failed attempt would leave an unused file until the next start.
+                    let _ = fs::rename(&layer.path, file);
+                }
             }
-            return Err(FileError::of("flush", &self.dir)(error));
+            return Err(error);
         }
-        *layer.verified.lock() = Some(Instant::now());
-        self.written_bytes.fetch_add(layer.bytes, Relaxed);
-        tracing::debug!(file = %name, bytes = layer.bytes, "history file written");
-        layer.awaits_upload.store(self.rewrites_archive() && name.to <= self.end(), Relaxed);
-        let replaced: Vec<Arc<Layer>> = self.insert(layer.clone());
+        for layer in &layers {
+            *layer.verified.lock() = Some(Instant::now());
+            self.written_bytes.fetch_add(layer.bytes, Relaxed);
+            tracing::debug!(file = %layer.name, bytes = layer.bytes, "history file written");
+            layer.awaits_upload.store(self.rewrites_archive() && layer.name.to <= self.end(), Relaxed);
+        }
+        let replaced: Vec<Arc<Layer>> = self.insert_all(range, &layers);
         // An eviction replaces none. Writes can wait for it, and closing a large deleted file takes long.
         if !replaced.is_empty() {
             self.sweep();
         }
         replaced
             .iter()
-            .filter(|old| old.path != layer.path)
+            .filter(|old| layers.iter().all(|layer| old.path != layer.path))
             .try_for_each(|old| remove_if_exists(&old.path).map(drop))
     }
 }

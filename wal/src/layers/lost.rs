@@ -141,7 +141,9 @@ impl LayerStore {
         };
         let mut has_run = cursor.seek_prefix(first.as_str().as_bytes())?;
         while has_run && *cursor.run().shard <= *last.as_str().as_bytes() {
-            if let Some(tally) = tallies.get_mut(str::from_utf8(&cursor.run().shard).unwrap_or_default()) {
+            if let Some(tally) = tallies.get_mut(str::from_utf8(&cursor.run().shard).unwrap_or_default())
+                && tally.cold.may_overlap(&layer.name.range())
+            {
                 tally.add(&cursor.run().seqnos);
             }
             has_run = cursor.advance()?;

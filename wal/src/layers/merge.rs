@@ -48,7 +48,9 @@ impl LayerStore {
             let error = io::Error::other(format!("no file has the LSNs from {start} to {end}"));
             return Err(FileError::of("add history files to", &self.dir)(error));
         }
-        let sources = Vec::from_iter(fetched.iter().filter(|layer| names.contains(&layer.name)).cloned());
+        let sources = Vec::from_iter(
+            names.iter().filter_map(|name| fetched.iter().find(|layer| layer.name == *name)).cloned(),
+        );
         if let [only] = &sources[..]
             && only.name.range() == range
         {
@@ -58,19 +60,35 @@ impl LayerStore {
             self.create_dir()?;
             return self.publish(&only.path, only.name);
         }
-        let horizon = names.iter().map(|name| name.horizon).max().unwrap_or(range.end);
         let stopped =
             || FileError::of("add history files to", &self.dir)(io::Error::other("the role is ending"));
-        self.merge(range, &sources, |_| if is_stopped() { Err(stopped()) } else { Ok(0) })?.publish(horizon)
+        // T6: the sources stay apart, because only the state tells whether a name in two of them is the same shard.
+        let (mut start, mut files) = (range.start, Vec::new());
+        for source in sources.chunks(1) {
+            let (end, horizon) = (source[0].name.to.min(range.end), source[0].name.horizon);
+            // No layer may contain another, and a neighbour can overlap the range.
+            let is_neighbour = |layer: &Arc<Layer>| {
+                layer.name.range() != range && layer.name.from <= start && end <= layer.name.to
+            };
+            if self.layers().iter().any(is_neighbour) {
+                start = end;
+                continue;
+            }
+            let draft =
+                self.merge(start..end, source, |_, _| if is_stopped() { Err(stopped()) } else { Ok(0) })?;
+            files.push(draft.finish(horizon)?);
+            start = end;
+        }
+        self.publish_all(range, &Vec::from_iter(files.iter().map(|(temp, name)| (&*temp.0, *name))))
     }
 
     /// Copies the entries of `range` from `sources`, which may overlap. `lowest` gives the first seqno to keep of a
-    /// shard.
+    /// name in one source.
     pub(super) fn merge(
         &self,
         range: Range<Lsn>,
         sources: &[Arc<Layer>],
-        lowest: impl Fn(&[u8]) -> Result<u64, FileError>,
+        lowest: impl Fn(&Layer, &[u8]) -> Result<u64, FileError>,
     ) -> Result<Draft<'_>, FileError> {
         let (mut draft, mut cursors) = (Draft::new(self, range.clone())?, Vec::new());
         for layer in sources {
@@ -91,11 +109,11 @@ impl LayerStore {
                 shard.clone_from(&run.shard);
                 next = 0;
             }
-            next = next.max(lowest(&shard)?);
             let (layer, cursor) = &mut cursors[index];
-            if cursor.run().seqnos.end > next {
+            let first = next.max(lowest(layer, &shard)?);
+            if cursor.run().seqnos.end > first {
                 for (entry, meta) in cursor.entries().map_err(|error| self.failed(layer, error))? {
-                    if entry.seqno.get() >= next && is_in_range(meta.lsn()) {
+                    if entry.seqno.get() >= first && is_in_range(meta.lsn()) {
                         next = entry.seqno.get() + 1;
                         draft.push(&shard, entry, meta)?;
                     }

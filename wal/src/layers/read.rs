@@ -91,6 +91,10 @@ impl Search<'_> {
                     run.reverse();
                 }
                 for (Entry { seqno, data }, meta) in run {
+                    // T6: the name has been reused since the read was planned.
+                    if !self.read.cold.lsns().contains(&meta.lsn()) {
+                        return Ok(());
+                    }
                     left = if is_descending { left.start..seqno.get() } else { seqno.get() + 1..left.end };
                     memory += entries_memory(1, data.len() as u64);
                     self.store.read_bytes.fetch_add(data.len() as u64, Relaxed);

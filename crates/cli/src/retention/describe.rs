@@ -9,8 +9,14 @@ use crate::units;
 
 /// Unlike the stored form, it has null for an unset limit.
 pub(super) fn json(policy: &RetentionPolicy) -> Value {
-    let RetentionPolicy { prefix, max_entries, max_bytes, max_age_ms, .. } = policy;
-    json!({ "prefix": prefix, "max_entries": max_entries, "max_bytes": max_bytes, "max_age_ms": max_age_ms })
+    let RetentionPolicy { prefix, max_entries, max_bytes, max_age_ms, tombstone_age_ms, .. } = policy;
+    json!({
+        "prefix": prefix,
+        "max_entries": max_entries,
+        "max_bytes": max_bytes,
+        "max_age_ms": max_age_ms,
+        "tombstone_age_ms": tombstone_age_ms,
+    })
 }
 
 pub(super) fn prefix(prefix: &str) -> String {
@@ -46,15 +52,17 @@ pub(super) fn table(out: Output, policies: &[RetentionPolicy]) -> String {
 }
 
 fn limits(policy: &RetentionPolicy) -> String {
+    let tombstone =
+        policy.tombstone_age_ms.map_or(String::new(), |ms| format!(", and its tombstone for {}", age(ms)));
     if policy.keeps_all() {
-        return "all entries".into();
+        return format!("all entries{tombstone}");
     }
     let limits = [
         policy.max_entries.map(|entries| units::of(entries, "entry", "entries")),
         policy.max_bytes.map(units::bytes),
         policy.max_age_ms.map(|ms| format!("{} of history", age(ms))),
     ];
-    format!("at most {}", Vec::from_iter(limits.into_iter().flatten()).join(" and "))
+    format!("at most {}{tombstone}", Vec::from_iter(limits.into_iter().flatten()).join(" and "))
 }
 
 /// The exact time, with its units spelled out: `1m` could be read as a month.

@@ -21,7 +21,9 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
             Read::Names { prefix, after, limit } => {
                 Request::Shards { prefix: one(prefix)?, after, limit, consistency }
             }
-            Read::Retention { .. } => return Err(crate::request::handled::unsupported()),
+            Read::Retention { .. } | Read::Policies { .. } => {
+                return Err(crate::request::handled::unsupported());
+            }
             Read::Tail { shard, limit, bytes_max, .. } => {
                 return Ok(v2::Request::Tail { shard, limit, bytes_max, consistency });
             }

@@ -103,7 +103,7 @@ fn message_with_id((attempt, request): (Attempt, v2::Request)) -> Message {
     Message::Operation(Operation::Write(write.with_id(attempt), mode))
 }
 
-/// Like [`message`], with entry metadata requested. A request that returns no entries is unsupported.
+/// Like [`message`], with entry metadata requested. A request that returns no entries or policies is unsupported.
 #[inline(never)]
 fn message_with_meta(request: v2::Request) -> Message {
     let Message::Operation(mut operation) = message(request) else { return Message::Unsupported };
@@ -116,6 +116,9 @@ fn message_with_meta(request: v2::Request) -> Message {
         )
         | Operation::Watch { ref mut with_meta, .. }
         | Operation::WatchPrefix { ref mut with_meta, .. } => *with_meta = true,
+        Operation::Read(Read::Retention { prefix }, consistency) => {
+            operation = Operation::Read(Read::Policies { prefix }, consistency);
+        }
         Operation::Read(Read::Heads { shards, with_data }, consistency) => {
             operation = Operation::Read(Read::HeadsWithMeta { shards, with_data }, consistency);
         }

@@ -84,8 +84,12 @@ pub enum Read {
         limit: u32,
         with_deleted: bool,
     },
-    /// The retention policies that overlap a prefix.
+    /// Like [`Read::Policies`], without the tombstone ages that earlier clients cannot decode.
     Retention {
+        prefix: Prefix,
+    },
+    /// The retention policies that overlap a prefix.
+    Policies {
         prefix: Prefix,
     },
 }

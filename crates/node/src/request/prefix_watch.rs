@@ -37,6 +37,8 @@ struct States {
     changes: Vec<PrefixWatch>,
     /// While the whole prefix is being listed: the last name sent, or an empty string.
     listing: Option<String>,
+    /// No deletion up to this LSN remains to be sent.
+    sent: Option<Lsn>,
 }
 
 impl States {
@@ -63,12 +65,28 @@ impl States {
         names
     }
 
+    /// T7. The client then starts again, and compares the whole prefix with what it has.
+    fn has_missed_deletion(&mut self, now: Lsn) -> bool {
+        let sent = *self.sent.get_or_insert(now);
+        self.prefix.parts().iter().zip(&self.changes).any(|(part, changes)| {
+            let deletion = self.log.expired(part).deletion.lsn();
+            deletion > sent && (self.listing.is_some() || deletion >= changes.first_lsn())
+        })
+    }
+
     /// The next reply, of up to `limit` shards. `position` must have been applied before the call.
     fn next(&mut self, view: View<'_, Whole>, position: Lsn, limit: u64) -> Reply {
         // When memory is short, the replies get smaller.
         let memory = self.account.room() / 2;
         let count = (memory / SHARD_BYTES_MAX).clamp(1, limit);
         let snapshot = view.snapshot();
+        if self.has_missed_deletion(snapshot.lsn()) {
+            return Error::ReplicaBehind {
+                applied: position,
+                why: "tombstones expired before the watch received them".into(),
+            }
+            .into();
+        }
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
                 let names = |part: &str, limit| snapshot.names(part, Some(after), limit, true);
@@ -92,6 +110,7 @@ impl States {
         let metas = if self.with_meta { metas.collect() } else { Vec::new() };
         // Computed while `snapshot` pauses applying, so a reply without `more` never ends within a commit.
         let more = self.listing.is_some() || self.waiting() > 0;
+        self.sent = self.sent.max((!more).then(|| snapshot.lsn()));
         Reply::Changed { shards, more, lsn: snapshot.lsn().max(position) }.with_meta(metas)
     }
 }
@@ -141,8 +160,15 @@ pub fn stream_changes(
         Ok(changes) => changes,
         Err(error) => return stream::iter([error.into()]).boxed(),
     };
-    let states =
-        States { changes, log, account: account.clone(), prefix, with_meta, listing: Some(String::new()) };
+    let states = States {
+        changes,
+        log,
+        account: account.clone(),
+        prefix,
+        with_meta,
+        listing: Some(String::new()),
+        sent: None,
+    };
     stream::unfold(Some((states, position)), |state| async move {
         let (mut states, position) = state?;
         if states.listing.is_none() {
@@ -153,6 +179,7 @@ pub fn stream_changes(
         let step = move |view: View<'_, Whole>, limit| {
             let loads = states.log.loads();
             match position().map(|position| states.next(view, position, limit)) {
+                Some(error @ Reply::Error(_)) => (error, None),
                 Some(reply) if states.log.loads() == loads => (reply, Some((states, position))),
                 _ => (loading(Lsn::ZERO).into(), None),
             }

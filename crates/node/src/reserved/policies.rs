@@ -78,7 +78,7 @@ impl Policies {
 
     /// Whether any of them depends on the time.
     pub fn has_age_limit(&self) -> bool {
-        self.policies.iter().any(|policy| policy.max_age_ms.is_some())
+        self.policies.iter().any(|policy| policy.max_age_ms.or(policy.tombstone_age_ms).is_some())
     }
 
     /// Returns whether anything changed.
@@ -91,6 +91,18 @@ impl Policies {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// The length of the shortest start of a name that only shards with the same policy have (T7).
+    pub fn scope_bytes(&self, shard: &str) -> usize {
+        let index = self.policies.partition_point(|policy| *policy.prefix <= *shard);
+        let neighbours =
+            self.policies[index.saturating_sub(1)..].iter().take(2).map(|policy| &*policy.prefix);
+        let lengths = neighbours.chain([EXEMPT]).map(|prefix| {
+            let common = prefix.bytes().zip(shard.bytes()).take_while(|(a, b)| a == b).count();
+            prefix.len().min(common + 1)
+        });
+        lengths.fold(0, usize::max).min(shard.len())
     }
 
     /// The policy that applies to a shard.
@@ -127,6 +139,15 @@ mod tests {
             for shard in ["@pg", "a", "aa", "ab", "abb", "abcd", "abd", "ad", "aé", "aë", "c"] {
                 let matching = policies.all().iter().filter(|policy| shard.starts_with(&policy.prefix));
                 assert_eq!(policies.of(shard), matching.max_by_key(|policy| policy.prefix.len()), "{shard}");
+                let scope = &shard.as_bytes()[..policies.scope_bytes(shard)];
+                for other in
+                    prefixes.iter().chain([&SHARD]).filter(|other| other.as_bytes().starts_with(scope))
+                {
+                    assert!(
+                        other.starts_with(shard) || policies.of(other) == policies.of(shard),
+                        "{shard} {other}"
+                    );
+                }
             }
             assert_eq!([policies.of(SHARD), policies.of("@pg/s.t/a")], [None; 2]);
         }

@@ -105,7 +105,9 @@ impl HiddenSelection {
             }
             _ => Some(last),
         };
-        if let Some((below, end)) = below.zip(end) {
+        if let Some((below, end)) = below.zip(end)
+            && !node.may_be_reused(shard, group.entries.stored.lsn()).await
+        {
             return Ok((below < end).then(|| (below + 1, end)));
         }
         let (_, head) = node.pinned_head(pin, shard, first).await?;

@@ -77,6 +77,24 @@ impl Node {
         self.shared.current.log().is_some_and(|log| log.idle_shards() > 0)
     }
 
+    /// Fails if a name with this prefix may have had rows at `lsn`, and has left no tombstone (T7). Call it after the read.
+    pub(crate) fn check_expiry(&self, prefix: &str, lsn: Lsn) -> Result<(), SqlError> {
+        if self.shared.current.log().is_some_and(|log| log.expired(prefix).deletion.lsn() > lsn) {
+            return Err(SqlError::moved("the snapshot is older than the tombstone age of its shards"));
+        }
+        Ok(())
+    }
+
+    /// Whether the last scan may have read another shard than the one that had this name at `lsn` (T6).
+    pub(crate) async fn may_be_reused(&self, shard: &ShardName, lsn: Lsn) -> bool {
+        let Some(log) =
+            self.shared.current.log().filter(|log| log.expired(shard.as_str()).deletion.lsn() > lsn)
+        else {
+            return false;
+        };
+        log.view(shard).await.read(|now| now.is_newer_than(lsn)) != Some(false)
+    }
+
     /// Returns the head, and its metadata if that is requested.
     pub(crate) async fn head(
         &mut self,

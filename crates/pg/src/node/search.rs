@@ -43,6 +43,9 @@ impl LogInstance {
         lsn: Lsn,
     ) -> Result<Option<i64>, SqlError> {
         let narrow = |shard: &Shard| {
+            if last > number_of(shard.bounds().head) {
+                return None;
+            }
             let low = last_where(first - 1, last, |seqno| *lsn_of(shard, seqno).end() <= lsn);
             Some((low, last_where(low, last, |seqno| *lsn_of(shard, seqno).start() <= lsn)))
         };

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use headwater_protocol::{Consistency, Entry, PackedMeta, ShardName};
+use headwater_protocol::{Consistency, Entry, Lsn, PackedMeta, ShardName};
 use headwater_shard_log::Pin;
 
 use super::held::{Held, Item, Queue};
@@ -20,6 +20,8 @@ const NAME_BYTES: usize = 32;
 /// The selected rows of one shard. A large result has one per shard, so it is kept small.
 pub(crate) struct Span {
     shard: ShardName,
+    /// The LSN of the shard's state.
+    lsn: Lsn,
     /// A listed name shares the node's allocation, unless its shard is idle.
     may_own_name: bool,
     pub(super) has_marker: bool,
@@ -43,6 +45,7 @@ impl Span {
         let shard = || group.entries.shard.clone();
         (has_marker || entries > 0).then(|| Span {
             shard: shard(),
+            lsn: group.entries.stored.lsn(),
             may_own_name: false,
             has_marker,
             first,
@@ -223,8 +226,16 @@ impl Cursor {
             buffered => {
                 if self.scanned.is_empty() {
                     let last = buffered.as_ref().map_or(last, |buffered| last.min(buffered.first - 1));
-                    (self.scanned, self.metas) =
-                        scan(node, &span.shard, (span.first, last), wanted, room, self.reading, pin).await?;
+                    (self.scanned, self.metas) = scan(
+                        node,
+                        (&span.shard, span.lsn),
+                        (span.first, last),
+                        wanted,
+                        room,
+                        self.reading,
+                        pin,
+                    )
+                    .await?;
                 }
                 meta = meta.and_then(|_| self.metas.pop());
                 let entry = self.scanned.pop().expect("a scan returns at least one entry");
@@ -245,7 +256,7 @@ impl Cursor {
 /// The next 1 to `wanted` entries of an inclusive range and their metadata, in reverse reading order.
 async fn scan(
     node: &mut Node,
-    shard: &ShardName,
+    (shard, lsn): (&ShardName, Lsn),
     (first, last): (i64, i64),
     wanted: u64,
     room: usize,
@@ -260,7 +271,9 @@ async fn scan(
         // The node already had these entries when their bounds were read.
         let (mut entries, mut metas, _) =
             node.scan(shard, from, count, bytes_max, with_meta, Consistency::Eventual).await?;
-        if entries.first().is_none_or(|entry| number_of(entry.seqno) != from) {
+        if entries.first().is_none_or(|entry| number_of(entry.seqno) != from)
+            || node.may_be_reused(shard, lsn).await
+        {
             return node.pinned_head(pin, shard, from).await.map(|(head, meta)| (vec![head], vec![meta]));
         }
         if !descends {

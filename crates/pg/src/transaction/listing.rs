@@ -233,7 +233,7 @@ impl Pages {
             let state = pinned.state(node, &info.name, State::of(&info), transaction).await?;
             self.page.push_back((info.name, state));
         }
-        Ok(())
+        node.check_expiry(&self.prefix, pinned.lsn)
     }
 
     fn peek(&self) -> Option<&ShardName> {

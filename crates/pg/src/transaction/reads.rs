@@ -114,6 +114,11 @@ impl Transaction {
                 state = pinned.state(node, &name, state, self).await?;
                 pinned.check_state(state, self)?;
             }
+            if let Some(lsn) =
+                pinned.map(|pinned| pinned.lsn).or(self.snapshot).filter(|_| state.span().is_none())
+            {
+                node.check_expiry(name.as_str(), lsn)?;
+            }
             let view = self.view(name, state)?;
             self.remember(&view, lsn, &node.account)?;
             pace().await;

@@ -59,6 +59,7 @@ impl Fingerprint {
     /// That of setting or removing a retention policy.
     pub fn of_retention(policy: &RetentionPolicy, removes: bool) -> Fingerprint {
         let start = Fingerprint(5).item(removes.into(), 0, &policy.prefix);
+        let start = policy.tombstone_age_ms.map_or(start, |age| start.item(2, age, ""));
         let limits = [policy.max_entries, policy.max_bytes, policy.max_age_ms];
         limits.iter().fold(start, |hash, limit| hash.item(limit.is_some().into(), limit.unwrap_or(0), ""))
     }

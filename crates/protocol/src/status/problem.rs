@@ -54,7 +54,7 @@ problem_kinds! {
     DiskStalled = 4, "disk-stalled", Critical, "The disk does not respond",
         "Check the device. To move the RW off it, stop the node and run `headwater promote`.";
     MemoryFull = 5, "memory-full", Critical, "The memory quota is exhausted",
-        "Truncate or delete shards, or restart the nodes with more memory or a higher `memory_quota`.";
+        "Truncate or delete shards, let tombstones expire, or restart the nodes with more memory or a higher `memory_quota`.";
     ReplicaTooSmall = 6, "replica-too-small", Critical, "The data does not fit in an RO's memory",
         "Restart the RO with more memory or a higher `memory_quota`.";
     TooFewReplicas = 7, "too-few-replicas", Critical, "Too few ROs to commit",

@@ -8,6 +8,7 @@ use super::{
     ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus,
     RetentionStatus, Tolerance,
 };
+use crate::Lsn;
 use crate::annotations::WriteLoss;
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
@@ -50,6 +51,9 @@ pub struct NodeReport {
     /// The format of the log that it has applied.
     #[serde(default)]
     pub log_format: Option<u32>,
+    /// The LSN of the latest deletion whose tombstone has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_deletion: Option<Lsn>,
     /// On the RW: how many more members can fail.
     #[serde(default)]
     pub tolerance: Option<Tolerance>,
@@ -87,6 +91,7 @@ impl From<NodeStatus> for NodeReport {
             embedded: None,
             retention: None,
             log_format: None,
+            expired_deletion: None,
             tolerance: None,
             write_losses: Vec::new(),
         }

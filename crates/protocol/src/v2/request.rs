@@ -112,6 +112,7 @@ pub enum Request {
     },
     /// The policies that concern the user's shards. The response is [`Response::Retention`](super::Response::Retention).
     /// It needs [version 3](super::META_VERSION).
+    /// From version 4 on, [`Request::WithMeta`] adds their tombstone ages.
     Retention {
         /// The consistency level.
         consistency: Consistency,

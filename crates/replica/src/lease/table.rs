@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use headwater_protocol::{Epoch, Lsn, Seqno};
+use headwater_protocol::{Epoch, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Change, Scope, ShardLog, Step};
 use headwater_timestamp::{Layout, Table};
 
@@ -24,16 +24,18 @@ impl ReceivedTable {
     }
 
     /// Stamps a change that ends at `lsn`. `log` may lack earlier changes, which only stamps more slots.
-    pub(crate) fn stamp(&self, change: &Change, lsn: Lsn, log: &ShardLog) {
+    /// Pass none if it lacks an expiry: it may then have an earlier shard of the name (T6).
+    pub(crate) fn stamp(&self, change: &Change, lsn: Lsn, log: Option<&ShardLog>) {
+        let bounds = |shard: &ShardName| log?.bounds(shard.as_str());
         match change {
             Change::Append { shard, seqno, .. } => {
                 self.table.stamp_append(shard.as_str(), *seqno, lsn);
-                if log.bounds(shard.as_str()).is_none() {
+                if bounds(shard).is_none() {
                     self.created.fetch_max(lsn.get(), Ordering::Relaxed);
                 }
             }
             Change::Truncate { shard, cut } => {
-                let lo = log.bounds(shard.as_str()).map_or(Seqno::ZERO, |bounds| bounds.lo);
+                let lo = bounds(shard).map_or(Seqno::ZERO, |bounds| bounds.lo);
                 self.table.stamp_truncate(shard.as_str(), lo..*cut, lsn);
             }
         }

@@ -85,6 +85,7 @@ impl<'a, 'm> Records<'a, 'm> {
                 StepKind::Append | StepKind::Recreate => ChangeKind::Append,
                 StepKind::Truncate => ChangeKind::Truncate,
                 StepKind::Delete => ChangeKind::Delete,
+                StepKind::Expire => continue,
             };
             self.stage(kind, shard, last, data, EntryMeta::new(lsn, number, time_ms));
         }
@@ -103,13 +104,23 @@ impl<'a, 'm> Records<'a, 'm> {
 
     /// Whether a removal that preceded the feed, or that it has accepted as a gap, has taken or superseded a change.
     fn is_omitted(&self, change: &FeedChange) -> bool {
-        let accepted = self.window.after().accepted;
-        change.lsn() <= accepted
-            && self.log.removal(change.shard.as_str()).is_some_and(|removal| {
-                removal.meta.lsn() <= accepted
-                    && change.meta < removal.meta.get()
-                    && change.seqno <= removal.last
-            })
+        let (accepted, name) = (self.window.after().accepted, change.shard.as_str());
+        if change.lsn() > accepted {
+            return false;
+        }
+        let (is_gone, removal) = self.log.read_with_removal(name, |shard, removal| {
+            let is_gone = shard.is_none_or(|shard| shard.is_newer_than(change.lsn()));
+            (is_gone, removal.filter(|removal| change.meta <= removal.meta.get()))
+        });
+        match removal {
+            Some(removal) => {
+                let is_taken = change.meta < removal.meta.get() && (is_gone || change.seqno <= removal.last);
+                is_taken && removal.meta.lsn() <= accepted
+            }
+            // T7. A deletion is still due if its tombstone was there when the feed accepted it.
+            None if is_gone && change.kind == ChangeKind::Delete => self.log.expired(name).lsn <= accepted,
+            None => is_gone && self.log.expired(name).deletion.lsn() <= accepted,
+        }
     }
 
     /// O1: the window takes all of a record's changes, or ends before it.

@@ -11,7 +11,7 @@ use headwater_protocol::{EntryMeta, Lsn, Seqno, ShardName};
 
 use super::schedule::{Due, Schedule};
 use super::{Sorted, Window};
-use crate::{ColdEntries, ColdRead, ColdStore, LargeEntry, Removal, Shard, ShardLog};
+use crate::{ColdEntries, ColdRead, ColdStore, Expired, LargeEntry, Removal, Shard, ShardLog};
 
 /// The names or entries that are read under one lock.
 pub(super) const SLICE: u32 = 256;
@@ -155,6 +155,18 @@ impl<'a, 'm> Walk<'a, 'm> {
         self.check_gap(name, removal)
     }
 
+    /// Call it after the visits. An expired tombstone leaves no name to report (T7).
+    pub(super) fn check_expiry(&mut self, prefix: &str) {
+        let (Expired { deletion, lsn }, after) = (self.log.expired(prefix), self.window.after());
+        if lsn > after.accepted && deletion.get().is_some_and(|deletion| after.precedes(deletion)) {
+            self.needs_wal |= self.has_wal;
+            if *after != Cursor::default() || lsn > self.end {
+                self.gap.get_or_insert_default();
+            }
+            self.accepted = self.accepted.max(lsn.min(self.end));
+        }
+    }
+
     /// Bounds on the LSNs of a shard's entries that are still to come, and not from layers.
     fn entries_to_come(&self, shard: &Shard) -> Option<(Lsn, Lsn)> {
         let (after, last) =
@@ -253,7 +265,10 @@ impl<'a, 'm> Walk<'a, 'm> {
     fn take_unordered(&mut self, read: ColdRead) -> io::Result<u64> {
         let (name, mut next) = (read.shard.clone(), read.seqnos.start);
         let entries = self.read_cold(read)?;
-        let is_removed = || self.log.bounds(name.as_str()).is_none_or(|now| now.lo.get() > next);
+        let is_removed = || {
+            self.log.read(name.as_str(), |now| now.bounds().lo.get() > next || now.is_newer_than(Lsn::ZERO))
+                != Some(false)
+        };
         if entries.is_empty() && !self.is_incomplete && !is_removed() {
             return Err(io::Error::other("its history files are ahead of its state"));
         }

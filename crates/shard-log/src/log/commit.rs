@@ -30,12 +30,18 @@ impl RecordApplier<'_> {
             number = number.saturating_add(1);
             applies
         });
-        self.log.apply_steps(steps, metas, self.lsn)
+        self.log.apply_steps(steps, metas, self.lsn, self.may_lack_shards())
     }
 }
 
 impl ShardLog {
-    fn apply_steps(&self, steps: Vec<Step>, metas: Vec<PackedMeta>, lsn: Lsn) -> Result<(), Violation> {
+    fn apply_steps(
+        &self,
+        steps: Vec<Step>,
+        metas: Vec<PackedMeta>,
+        lsn: Lsn,
+        may_lack_shards: bool,
+    ) -> Result<(), Violation> {
         self.has_commits.store(true, Ordering::SeqCst);
         let hashes: Vec<u64> = steps.iter().map(|step| hash_of(step.shard.as_str())).collect();
         let mut indexes: Vec<usize> = hashes.iter().map(|hash| self.index(*hash)).collect();
@@ -45,7 +51,9 @@ impl ShardLog {
         let busy = (count > LOCKED_STEPS_MAX).then(|| self.busy.begin());
         let (mut names, mut change) = (self.names.write(), self.begin_change());
         // A snapshot needs `names`, so it finds either the commit and its notes, or neither.
-        let notes = self.watches.plan_notes(&steps, lsn);
+        // An expiry is no change for a watch, and its record has no other steps.
+        let is_expiry = steps.first().is_some_and(|step| step.kind == StepKind::Expire);
+        let notes = self.watches.plan_notes(if is_expiry { &[] } else { &steps }, lsn);
         let busy = busy.or_else(|| (notes.count() > LOCKED_STEPS_MAX).then(|| self.busy.begin()));
         notes.write(lsn);
         let mut apply = |(step, meta): (Step, PackedMeta), hash: u64, map: &mut Map| {
@@ -53,8 +61,10 @@ impl ShardLog {
                 watched.push(step.shard.clone());
             }
             change.applied(lsn);
-            self.apply_step((step, meta), lsn, count, hash, map, &mut names)
-                .map(|entries| removed.extend(entries))
+            match self.apply_step((step, meta), lsn, count, hash, map, &mut names) {
+                Err(Violation::NeverWritten { .. }) if may_lack_shards => Ok(()),
+                applied => applied.map(|entries| removed.extend(entries)),
+            }
         };
         let mut steps = steps.into_iter().zip(metas).zip(hashes.iter().copied());
         // Every shard is locked or fenced before the first change, and until after the last. A reader that has seen
@@ -113,6 +123,9 @@ impl ShardLog {
         map: &mut Map,
         names: &mut Names,
     ) -> Result<Option<VecDeque<Bytes>>, Violation> {
+        if step.kind == StepKind::Expire {
+            return self.expire(step, lsn).map(|()| None);
+        }
         let name = &step.shard;
         let unpacked = self.unpack(name, hash, map, names).then(|| name.clone());
         if meta.is_none() || !step.kind.adds() {
@@ -164,7 +177,7 @@ impl ShardLog {
                     self.remove_tombstone(&name, hash, map);
                 }
             }
-            (StepKind::Truncate | StepKind::Delete, None) => {
+            (_, None) => {
                 return Err(Violation::NeverWritten { shard: name });
             }
             (_, Some(shard)) => {
@@ -206,11 +219,27 @@ impl ShardLog {
         map: &mut Map,
         names: &mut Names,
     ) -> VecDeque<Bytes> {
-        self.created.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
-        self.deleted.fetch_max(tombstone.lsn.get(), Ordering::Relaxed);
+        self.note_disappearance(tombstone.lsn);
         let earlier = map.take_removal(hash, name.as_str());
         self.packed.write().deleted.set(name.as_str(), &tombstone, Removal::latest(removal, earlier));
         self.names_memory.fetch_add(tombstone_memory(name), Ordering::Relaxed);
+        self.remove_shard(name, hash, map, names)
+    }
+
+    /// A read that finds a name missing reflects this LSN from now on.
+    pub(super) fn note_disappearance(&self, lsn: Lsn) {
+        self.created.fetch_max(lsn.get(), Ordering::Relaxed);
+        self.deleted.fetch_max(lsn.get(), Ordering::Relaxed);
+    }
+
+    /// Removes any active shard, and returns the entries below its head.
+    pub(super) fn remove_shard(
+        &self,
+        name: &ShardName,
+        hash: u64,
+        map: &mut Map,
+        names: &mut Names,
+    ) -> VecDeque<Bytes> {
         let Some(shard) = map.remove(hash, name.as_str()) else { return VecDeque::new() };
         names.active.remove(name);
         self.shard_count.fetch_sub(1, Ordering::Relaxed);

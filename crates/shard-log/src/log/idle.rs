@@ -140,7 +140,8 @@ impl ShardLog {
         let entries = self.store().ok_or_else(not_loaded).and_then(|store| store.read(&read));
         let found = entries.expect("the head's history file is readable").pop().map(|(entry, _)| entry.data);
         assert!(
-            found.is_some() || self.bounds(name).is_none_or(|now| now.lo > head),
+            found.is_some()
+                || self.read(name, |now| now.bounds().lo > head || now.is_newer_than(lsn)) != Some(false),
             "the state is inconsistent"
         );
         found

@@ -66,7 +66,10 @@ impl RecordApplier<'_> {
         if self.skips(shard.as_str()) {
             return Ok(None);
         }
-        self.log.apply_change(change, self.lsn, self.meta(0)).map(Some)
+        match self.log.apply_change(change, self.lsn, self.meta(0)) {
+            Err(Violation::NeverWritten { .. }) if self.may_lack_shards() => Ok(None),
+            applied => applied.map(Some),
+        }
     }
 
     /// Keeps the record's receipt.
@@ -90,6 +93,13 @@ impl RecordApplier<'_> {
     #[inline]
     pub(super) fn skips(self, shard: &str) -> bool {
         self.is_replay && self.log.has_reached(shard, self.lsn)
+    }
+
+    /// T6: a checkpoint lacks a name that expired while it was written. Replay skips its removals, unless an append has
+    /// created a part of the shard. Either way, nothing of it remains by the consistency point.
+    #[inline]
+    pub(super) fn may_lack_shards(self) -> bool {
+        self.is_replay && self.lsn <= self.log.last_expiry()
     }
 
     #[inline]

@@ -24,19 +24,20 @@ impl ShardLog {
     pub fn install_removal(&self, name: &ShardName, removal: Removal) {
         let hash = hash_of(name.as_str());
         let mut map = self.map(hash).write();
-        let is_packed = map.get(hash, name.as_str()).is_none() && {
-            let Packed { idle, deleted } = &mut *self.packed.write();
-            deleted.update(name.as_str(), None, Some(removal))
-                || idle.update(name.as_str(), None, Some(removal))
-        };
-        if !is_packed {
-            map.set_removal(hash, name, removal);
+        if map.get(hash, name.as_str()).is_some() {
+            return map.set_removal(hash, name, removal);
+        }
+        let Packed { idle, deleted } = &mut *self.packed.write();
+        if !deleted.update(name.as_str(), None, Some(removal)) {
+            idle.update(name.as_str(), None, Some(removal));
         }
     }
 
     /// Sets the metadata of the last entry of `removal`, unless the shard has had a later one.
     pub fn correct_removal(&self, name: &ShardName, removal: Removal, entry: PackedMeta) {
-        self.install_removal(name, removal.corrected(entry));
+        if self.removal(name.as_str()) == Some(removal) && removal.lsns().contains(&entry.lsn()) {
+            self.install_removal(name, removal.corrected(entry));
+        }
     }
 
     /// Like [`ShardLog::read`], also for a deleted shard.
@@ -54,6 +55,6 @@ impl ShardLog {
         let (idle, removal) = packed.idle.get(name).unzip();
         let removal = removal.or_else(|| Some(packed.deleted.get(name)?.1));
         drop(packed);
-        read(idle.as_ref(), removal.unwrap_or_else(|| map.removal(hash, name)))
+        read(idle.as_ref(), removal.flatten())
     }
 }

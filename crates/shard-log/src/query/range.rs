@@ -136,6 +136,9 @@ impl Range {
 
     /// Reads up to `count` further entries, and stops at an evicted one. False if the next one is gone.
     pub fn advance(&self, progress: &mut Progress, shard: &Shard, count: usize) -> bool {
+        if shard.is_newer_than(progress.bounds.lsn) {
+            return false;
+        }
         let mut all = shard.entries_from(Seqno::ZERO);
         let (mut lo, mut end) = (shard.first_resident().get(), shard.bounds().head.get() + 1);
         for _ in 0..count.min(self.wanted(progress)) {

@@ -61,11 +61,14 @@ impl Shard {
 
     /// Whether a layer of `range` may have one of its entries.
     pub fn may_overlap(&self, range: &Range<Lsn>) -> bool {
-        let overlaps = |cold: &Cold| {
-            *cold.lsn_of(cold.seqnos().start).start() <= range.end
-                && (range.start == Lsn::ZERO || cold.last_lsn() > range.start)
-        };
-        self.cold().is_some_and(overlaps) || !self.resident_in(range).is_empty()
+        self.cold().is_some_and(|cold| cold.may_overlap(range)) || !self.resident_in(range).is_empty()
+    }
+
+    /// Whether it certainly has no entry from `lsn` or earlier. That holds if its name has since been reused, so a reader
+    /// that knew the shard at `lsn` must check this before it relies on a seqno (T6).
+    #[inline]
+    pub fn is_newer_than(&self, lsn: Lsn) -> bool {
+        self.cold().map_or_else(|| self.meta(self.first_with_meta()).lsn(), |cold| *cold.lsns().start()) > lsn
     }
 
     /// The number of resident entries up to `end`, without the head.

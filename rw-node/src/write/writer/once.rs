@@ -46,7 +46,11 @@ impl Writer {
         if let Some(decided) = submission.id.as_ref().and_then(|id| self.recognize(&mut state, id)) {
             return decided;
         }
-        let decided = decide(&mut state);
+        let mut decided = decide(&mut state);
+        if decided.basis == Basis::State {
+            // W4: it may have found a name missing because of an expiry.
+            decided.after = decided.after.max(state.last_expiry);
+        }
         // A client that gets the reply to a generated id's first attempt sends no other, so a failure needs no receipt.
         match submission.id {
             Some(id) if id.is_retry || id.kind == IdKind::Chosen => {

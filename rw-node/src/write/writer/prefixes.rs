@@ -90,6 +90,8 @@ impl PrefixChecks {
         let has_changed = || changes.as_ref().is_some_and(|changes| !changes.is_quiet());
         violation
             .or_else(|| tentative.map(|(_, shard)| shard.lsn).find(|lsn| lsn > since))
+            // T7: the scan has found no name for such a deletion.
+            .or_else(|| Some(self.log.expired(prefix).deletion.lsn()).filter(|lsn| lsn > since))
             .or_else(|| has_changed().then(|| self.log.snapshot().lsn()))
     }
 }

@@ -1,14 +1,14 @@
-//! Orders changes to the retention policies with the truncates that they cause (T3).
+//! Orders changes to the retention policies with the truncates and expiries that they cause (T3).
 
 use headwater_node::Reply;
 use headwater_node::reserved::policies::{Policies, PolicyChange};
 use headwater_protocol::commit::{Commit, Operation, Outcome};
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
-use headwater_shard_log::Shard;
-use headwater_wal::now_ms;
+use headwater_shard_log::{Shard, Step};
+use headwater_wal::{Prepared, now_ms};
 
-use super::{Basis, Decided, State, Submission, Writer};
+use super::{Basis, Decided, State, Submission, Write, Writer};
 use crate::config::RING_ENTRIES_MIN;
 use crate::write::condition::CommitCondition;
 
@@ -33,6 +33,9 @@ impl Writer {
         change: PolicyChange,
         submission: Submission,
     ) -> Result<Decided, Error> {
+        if change.policy.tombstone_age_ms.is_some() && state.format_4_since.is_none() {
+            return Err(Error::needs_format_4("a tombstone age"));
+        }
         let (before, version) = state.policies.clone().unwrap_or_default();
         let mut policies =
             if state.policies.is_some() { Policies::decode(&before)? } else { Policies::default() };
@@ -94,17 +97,61 @@ impl Writer {
         if state.refuses {
             return Decided::not_writable();
         }
-        let lsn = state.policies.as_ref().map_or(Lsn::ZERO, |(_, lsn)| *lsn);
-        if lsn != version {
-            let conflict = Outcome::Conflict { condition: 0, head: None, deleted: false, lsn };
-            return Decided::observed(Reply::Commit(conflict), lsn);
+        if let Some(conflict) = state.policy_conflict(version) {
+            return conflict;
         }
         // Skip deleted shards, which would fail the commit. A recreated one is safe: it starts above the cut (W10).
-        let mut after = lsn;
+        // No name has been reused, because only the same pass expires tombstones.
+        let mut after = version;
         truncates.retain(|truncate| {
             let now = state.interval(&self.log, truncate.shard()).inspect(|now| after = after.max(now.lsn));
             now.is_some_and(|now| !now.deleted)
         });
         self.append_operations(&mut state, truncates, after, self.log.memory_bytes(), condition.into(), true)
+    }
+
+    /// Like [`Writer::expire`], for tombstones. It skips each step whose tombstone no longer has the given LSN (T6).
+    pub(crate) fn expire_tombstones(
+        &self,
+        version: Lsn,
+        mut due: Vec<(Step, Lsn)>,
+        condition: CommitCondition,
+    ) -> Decided {
+        let committed = |lsn| Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() });
+        self.once(condition.into(), |state| {
+            if let Some(conflict) = state.policy_conflict(version) {
+                return conflict;
+            }
+            // `tentative` would hide the expiry from later writes.
+            due.retain(|(step, lsn)| {
+                !state.tentative.contains_key(&step.shard)
+                    && state
+                        .interval(&self.log, &step.shard)
+                        .is_some_and(|now| now.deleted && now.lsn == *lsn)
+            });
+            if due.is_empty() {
+                return Decided::observed(committed(version), version);
+            }
+            let steps = Vec::from_iter(due.iter().map(|(step, _)| step.clone()));
+            let mut record = Prepared::expiry(&steps, state.appender.wal().appended());
+            let appended =
+                state.append(Write::Commit(steps), &mut record, condition, self.log.memory_bytes(), self);
+            appended.map_or_else(Decided::refused, |lsn| {
+                if std::mem::replace(&mut state.last_expiry, lsn) <= state.appender.wal().published() {
+                    state.expiring.clear();
+                }
+                state.expiring.extend(due.into_iter().map(|(step, deleted)| (step.shard, deleted)));
+                Decided::written(committed(lsn), lsn)
+            })
+        })
+    }
+}
+
+impl State {
+    /// T3: a conflict, unless `version` is the LSN of the newest policies.
+    fn policy_conflict(&self, version: Lsn) -> Option<Decided> {
+        let lsn = self.policies.as_ref().map_or(Lsn::ZERO, |(_, lsn)| *lsn);
+        let conflict = Outcome::Conflict { condition: 0, head: None, deleted: false, lsn };
+        (lsn != version).then(|| Decided::observed(Reply::Commit(conflict), lsn))
     }
 }

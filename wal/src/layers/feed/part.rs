@@ -93,7 +93,7 @@ impl Part<'_> {
     ) -> io::Result<()> {
         self.for_each_run(|cursor| {
             let run = cursor.run();
-            let lowest = lowest(self.log, &run.shard).0;
+            let lowest = lowest(self.log, self.layer, &run.shard).0;
             let is_live = run.seqnos.end > lowest;
             window.reserve(memory + if is_live { run.data_bytes } else { 0 })?;
             if is_live {
@@ -168,7 +168,8 @@ impl Part<'_> {
                 window.reserve(link.bytes)?;
                 let previous = spill.read(link, |shard, entry, meta| {
                     // The entry may have been removed since the spill was written.
-                    if self.wants(window, meta) && entry.seqno.get() >= lowest(self.log, shard).0 {
+                    if self.wants(window, meta) && entry.seqno.get() >= lowest(self.log, self.layer, shard).0
+                    {
                         self.push(window, &name_of(shard)?, entry, meta);
                     }
                     Ok(())

@@ -29,6 +29,9 @@ pub(super) struct Policy {
     /// How long to keep an entry.
     #[schemars(range(min = 1))]
     max_age_ms: Option<u64>,
+    /// How long to keep a deleted shard's tombstone. Its name then counts as never written.
+    #[schemars(range(min = 1))]
+    tombstone_age_ms: Option<u64>,
 }
 
 /// Lists the retention policies that overlap the user's prefixes.
@@ -45,17 +48,19 @@ pub(super) struct Policies {
 
 pub(super) async fn list(call: Call, _: ListRetention, (): ()) -> Result<Json<Policies>> {
     let (Reply::Retention { policies, reflects }, _) =
-        call.read(Read::Retention { prefix: "".into() }).await?
+        call.read(Read::Policies { prefix: "".into() }).await?
     else {
         return Err(ApiError::unexpected_reply());
     };
     Ok(Json::new(estimate(policies.iter().map(|policy| policy.prefix.len())), move |_| {
-        let json = |RetentionPolicy { prefix, max_entries, max_bytes, max_age_ms, .. }| Policy {
-            prefix,
-            max_entries,
-            max_bytes,
-            max_age_ms,
-        };
+        let json =
+            |RetentionPolicy { prefix, max_entries, max_bytes, max_age_ms, tombstone_age_ms, .. }| Policy {
+                prefix,
+                max_entries,
+                max_bytes,
+                max_age_ms,
+                tombstone_age_ms,
+            };
         Policies { policies: policies.into_iter().map(json).collect(), state: reflects.into() }
     }))
 }
@@ -88,6 +93,7 @@ pub(super) async fn set(
     let mut policy = RetentionPolicy::new(body.prefix);
     (policy.max_entries, policy.max_bytes, policy.max_age_ms) =
         (body.max_entries, body.max_bytes, body.max_age_ms);
+    policy.tombstone_age_ms = body.tombstone_age_ms;
     policy.check().map_err(ApiError::invalid)?;
     change(&call, PolicyChange::set(policy)).await
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use headwater_protocol::{Entry, Error, Lsn, PackedMeta, Seqno, ShardName};
-use headwater_shard_log::{AsyncLog, ColdRead, LargeEntry, Pin, not_loaded};
+use headwater_shard_log::{AsyncLog, ColdRead, LargeEntry, Pin, Shard, not_loaded};
 
 use crate::memory::Account;
 
@@ -66,7 +66,8 @@ pub(crate) async fn read_cold(
         },
         Err(error) => Error::history_unreadable(applied, error),
     };
-    if log.view(&shard).await.shard_bounds().is_none_or(|now| now.lo.get() > first) {
+    let is_removed = |now: &Shard| now.bounds().lo.get() > first || now.is_newer_than(read.cold.last_lsn());
+    if log.view(&shard).await.read(is_removed) != Some(false) {
         return Ok(Vec::new());
     }
     // The shard should still have the entry, so fail. The error makes clients try another node.

@@ -17,7 +17,7 @@ impl Pair {
 
     /// Receives a change that the RW has not committed.
     fn receive(&self, change: Change, lsn: u64) -> Change {
-        self.upstream().leased_table().unwrap().stamp(&change, Lsn::new(lsn), &self.state.log);
+        self.upstream().leased_table().unwrap().stamp(&change, Lsn::new(lsn), Some(&self.state.log));
         change
     }
 

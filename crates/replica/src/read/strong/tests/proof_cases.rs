@@ -85,8 +85,8 @@ fn l8_a_holder_stamps_at_least_the_same_slots() {
         for log in [lo..end, 0..end, 0..0].map(log_with) {
             let (table, shard) = (ReceivedTable::new(layout, Lsn::ZERO), ShardName::new("a").unwrap());
             match kind {
-                "append" => table.stamp(&append(end), lsn, &log),
-                "truncate" => table.stamp(&Change::Truncate { shard, cut: seqno(cut) }, lsn, &log),
+                "append" => table.stamp(&append(end), lsn, Some(&log)),
+                "truncate" => table.stamp(&Change::Truncate { shard, cut: seqno(cut) }, lsn, Some(&log)),
                 _ => table
                     .stamp_commit(&[Step::removing(StepKind::Delete, shard, seqno(lo), seqno(end - 1))], lsn),
             }
