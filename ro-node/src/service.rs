@@ -131,7 +131,7 @@ impl FeedSource for Ro {
     }
 
     fn wal(&self) -> Option<Arc<dyn WalSource>> {
-        Some(self.state.recent.clone())
+        self.state.recent.source()
     }
 
     fn update(&self, lineage: &mut Lineage) {

@@ -166,7 +166,7 @@ impl FeedSource for Rw {
     }
 
     fn wal(&self) -> Option<Arc<dyn WalSource>> {
-        Some(self.committer.recent.clone())
+        self.committer.recent.source()
     }
 
     fn update(&self, lineage: &mut Lineage) {

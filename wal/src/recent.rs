@@ -68,9 +68,14 @@ impl RecentLog {
         recent.into()
     }
 
-    /// Sets the log growth between two checkpoints.
+    /// Sets the log growth between two checkpoints, or 0 if feeds must not read the log.
     pub fn set_window(&self, bytes: u64) {
         self.window_bytes.store(bytes, Relaxed);
+    }
+
+    /// What a feed reads, if it may.
+    pub fn source(self: &Arc<Self>) -> Option<Arc<dyn WalSource>> {
+        (self.window_bytes.load(Relaxed) > 0).then(|| self.clone() as _)
     }
 
     /// Continues after `end`, up to which the files in `dir` have the log. `ring` is the memory and the first word of the

@@ -58,6 +58,7 @@ pub struct Host {
     rdma_tos: Option<u8>,
     scrub_every: Option<Duration>,
     disk_headroom: Option<u64>,
+    feed_wal: bool,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -134,6 +135,7 @@ impl Host {
                 rdma_tos: None,
                 scrub_every: Some(Host::SCRUB_EVERY),
                 disk_headroom: None,
+                feed_wal: true,
                 listen,
                 held_port: Mutex::default(),
             },
@@ -186,6 +188,16 @@ impl Host {
     /// Sets the scrub interval, for the roles that start later.
     pub fn set_scrub_every(&mut self, every: Option<Duration>) {
         self.scrub_every = every;
+    }
+
+    /// Whether feeds read the WAL.
+    pub fn feed_wal(&self) -> bool {
+        self.feed_wal
+    }
+
+    /// Sets that, for the roles that start later.
+    pub fn set_feed_wal(&mut self, is_on: bool) {
+        self.feed_wal = is_on;
     }
 
     /// The disk space that appends leave free; `None` if the node derives it.

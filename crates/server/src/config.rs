@@ -47,6 +47,8 @@ pub(crate) struct Config {
     #[serde(deserialize_with = "de::keyword")]
     pub(crate) direct_io: Switch,
     #[serde(deserialize_with = "de::keyword")]
+    pub(crate) feed_wal: Switch,
+    #[serde(deserialize_with = "de::keyword")]
     pub(crate) pg_forward_writes: Switch,
     #[serde(deserialize_with = "de::keyword")]
     http_api: Switch,
@@ -174,7 +176,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 19] = [
+    const SETTINGS: [Setting; 20] = [
         Setting(
             "pg_forward_writes",
             "on|off",
@@ -215,6 +217,11 @@ impl Config {
             "on|off",
             "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on\n\n\
              off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
+        ),
+        Setting(
+            "feed_wal",
+            "on|off",
+            "Serve recent feed positions from the WAL; with off, a feed never has a removed entry, and reports a gap instead",
         ),
         Setting(
             "disk_headroom",
@@ -346,6 +353,7 @@ impl Config {
             session_threads: None,
             rdma_tos: None,
             direct_io: Switch::On,
+            feed_wal: Switch::On,
             http_api: Switch::Off,
             http_hosts: String::new(),
             http_origins: String::new(),

@@ -86,6 +86,11 @@ impl Storage {
         role: Arc<dyn Role>,
     ) -> Result<Running, OpenError> {
         let mut running = Running::default();
+        role.recent().set_window(if host.feed_wal() {
+            host.common.checkpoint_bytes.as_u64().max(1)
+        } else {
+            0
+        });
         if let Some(dir) = dir {
             self.set_budget(host, dir);
             let (is_rw, [log, start, newest, delete]) = (role.is_rw(), [(); 4].map(|()| role.clone()));
@@ -105,7 +110,6 @@ impl Storage {
                 }),
             };
             let log_bytes = host.common.checkpoint_bytes.as_u64();
-            role.recent().set_window(log_bytes);
             running.checkpointer =
                 Some(Checkpointer::spawn(dir.clone(), self.log.clone(), log_bytes, sources)?);
         }

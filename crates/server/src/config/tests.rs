@@ -40,7 +40,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("name cluster etcd_user", &["Off => Off"], &[]),
     (
-        "voter fsync read_lease direct_io embedded_read_leases http_api pg_forward_writes",
+        "voter fsync read_lease direct_io feed_wal embedded_read_leases http_api pg_forward_writes",
         &["ON => on", "False => off", "1 => on", "toml:false => off", "toml:true => on"],
         &["of"],
     ),
