@@ -27,6 +27,7 @@
 //! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
+//! | Erase removed entries from all files | [`erase`](Client::erase) |
 //! | Resume age limits after a clock jump | [`confirm_clock`](Client::confirm_clock) |
 //!
 //! A [`Client`] retries a write until its deadline, and the write takes effect at most once. [`ClientError::kind`] tells
@@ -57,6 +58,7 @@ mod socket;
 mod timing;
 mod upgrade_format;
 mod confirm_clock;
+mod erase;
 mod watch;
 
 #[cfg(test)]

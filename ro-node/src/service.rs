@@ -272,6 +272,7 @@ impl Ro {
         report.health = Some(health);
         report.expired_deletion = state.log.expired("").deletion.get().map(|meta| meta.lsn);
         report.log_format = Some(state.log.format());
+        report.erasure = state.storage.erasure(state.dir.as_deref());
         report.history = state.storage.status();
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));

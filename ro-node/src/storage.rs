@@ -88,6 +88,7 @@ impl Role for RoLog {
         let keep_bytes =
             self.keep_bytes.filter(|_| !dir.health().budget().is_some_and(|disk| disk.exhausted));
         let retained = keep_bytes.map(|keep| identity.history.back(self.state.positions.applied.get(), keep));
+        let retained = retained.map(|retained| retained.max(dir.erasure_boundary().unwrap_or_default()));
         dir.delete_segments(identity.segment_bytes, retained.map_or(before, |retained| retained.min(before)))
     }
 }

@@ -191,7 +191,7 @@ pub fn run_epoch(
     }
     let archiver = archive.clone().map(|archive| {
         let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
-        Arc::new(archiver.with_layers(storage.layers().cloned().unwrap_or_default()))
+        Arc::new(archiver.with_state(log.clone()).with_layers(storage.layers().cloned().unwrap_or_default()))
     });
     let keep_bytes = host.common.log_keep_bytes.as_u64();
     let role =

@@ -201,6 +201,10 @@ impl Rw {
         report.failover.get_or_insert_default().annotations = annotations;
         report.expired_deletion = self.committer.log.expired("").deletion.get().map(|meta| meta.lsn);
         report.log_format = Some(self.committer.log.format());
+        report.erasure = self.storage.erasure(Some(self.wal.dir()));
+        if let Some((erasure, archiver)) = report.erasure.as_mut().zip(self.archive.as_ref()) {
+            erasure.archive_pending = !archiver.is_prunable(erasure.lsn);
+        }
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());
         report.memory = self.committer.writer.memory_status();

@@ -4,30 +4,54 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_archive::Archiver;
-use headwater_protocol::Lsn;
+use headwater_protocol::{Error, Lsn};
 use headwater_storage::{LogPrefix, Role};
 use headwater_wal::checkpoint::Metadata;
 use headwater_wal::layers::Progress;
 use headwater_wal::{FileError, RecentLog, Wal};
+use tracing::warn;
 
 use crate::service::Rw;
 use crate::write::commit::Committer;
-use crate::write::writer::Writer;
+use crate::write::condition::CommitCondition;
+use crate::write::writer::{Decided, Writer};
 
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+/// A larger record would delay the clients' writes.
+const PADDING_BYTES_MAX: u64 = 256 << 10;
 
-/// Logs a record whenever the checkpointer needs one to free disk space (W12). Runs until it is dropped.
+/// Logs records whenever the checkpointer needs them to free disk space (W12) or to erase (X3). Runs until it is dropped.
 pub(crate) async fn advance_log(rw: &Arc<Rw>) {
+    let mut is_failing = false;
     loop {
         rw.wal.dir().needs_record().await;
-        if rw.wal.appended() == rw.wal.published() {
-            let handled =
-                rw.schedule_decision(false, None, Instant::now() + RECORD_TIMEOUT, Writer::repeat_format);
-            rw.wal.wake_flusher();
-            // After a failure, the checkpointer asks again.
-            handled.reply().await;
+        // After a failure, the checkpointer asks again.
+        let result = advance(rw).await;
+        if let (false, Err(error)) = (std::mem::replace(&mut is_failing, result.is_err()), result) {
+            warn!(%error, "cannot advance the log to delete its start; retrying");
         }
     }
+}
+
+async fn advance(rw: &Arc<Rw>) -> Result<(), Error> {
+    while let Some(bytes @ 1..) = rw.wal.dir().erasure_boundary().map(|lsn| lsn.since(rw.wal.appended())) {
+        let bytes = bytes.min(rw.wal.ring().bytes() / 16).min(PADDING_BYTES_MAX) as usize;
+        commit(rw, move |writer, condition| writer.pad(bytes, condition)).await?;
+    }
+    if rw.wal.appended() == rw.wal.published() {
+        commit(rw, Writer::repeat_format).await?;
+    }
+    Ok(())
+}
+
+/// Commits a record in the default mode.
+async fn commit(
+    rw: &Arc<Rw>,
+    decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
+) -> Result<(), Error> {
+    let handled = rw.schedule_decision(false, None, Instant::now() + RECORD_TIMEOUT, decide);
+    rw.wal.wake_flusher();
+    handled.reply().await.error().cloned().map_or(Ok(()), Err)
 }
 
 pub(crate) struct RwLog {
@@ -75,7 +99,16 @@ impl Role for RwLog {
     fn delete_log(&self, before: Lsn) -> Result<(), FileError> {
         let bound = self.wal.history().back(self.wal.appended(), self.keep_bytes);
         let archived = self.archiver.as_ref().map(|archiver| archiver.archived());
-        let needed = self.committer.replicas.needed_from().into_iter().chain(archived).min();
+        // X3: a replica that lags behind an erasure is rebuilt.
+        let erased = self.wal.dir().erasure_boundary().unwrap_or_default();
+        let needed = self
+            .committer
+            .replicas
+            .needed_from()
+            .map(|lsn| lsn.max(erased))
+            .into_iter()
+            .chain(archived)
+            .min();
         self.wal.delete_segments(before.min(needed.map_or(before, |needed| needed.max(bound))))
     }
 }

@@ -75,7 +75,7 @@ impl Budget<'_> {
             AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
                 drop_data(shard, *seqno, data)
             }
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 => {}
+            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::Erasure => {}
             AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1, lsn),
             AnyRecord::Commit(steps) => {
                 steps
@@ -95,7 +95,11 @@ impl AnyRecord {
             AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
                 entries_memory(1, data.len() as u64) + metas_memory(1)
             }
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => 0,
+            AnyRecord::V1(_)
+            | AnyRecord::Format
+            | AnyRecord::Format4
+            | AnyRecord::Erasure
+            | AnyRecord::WithReceipt(_) => 0,
             AnyRecord::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64) + metas_memory(1)).sum()
@@ -210,7 +214,11 @@ impl DataDir {
                 AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
                     cuts.extend([(shard, (cut.get(), lsn))])
                 }
-                AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => {}
+                AnyRecord::V1(_)
+                | AnyRecord::Format
+                | AnyRecord::Format4
+                | AnyRecord::Erasure
+                | AnyRecord::WithReceipt(_) => {}
                 AnyRecord::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, (step.last.get() + 1, lsn))));

@@ -43,7 +43,7 @@ fn later_format(file: &Path) -> OpenError {
 fn format_1_record(record: AnyRecord) -> Option<Record> {
     match record {
         AnyRecord::V1(record) => Some(record),
-        AnyRecord::Format | AnyRecord::Format4 => Some(Record::Close),
+        AnyRecord::Format | AnyRecord::Format4 | AnyRecord::Erasure => Some(Record::Close),
         AnyRecord::Commit(_) => None,
         AnyRecord::WithReceipt(parts) => format_1_record(parts.1),
     }

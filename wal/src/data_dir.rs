@@ -50,6 +50,7 @@ use uuid::Uuid;
 
 use self::adopt::{ADOPTING, STAGED};
 use self::node_file::NodeFile;
+pub(crate) use self::reuse::quarantines;
 use self::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, SmallFiles};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;

@@ -14,6 +14,7 @@ mod cache;
 mod clustering;
 mod compact;
 mod create;
+mod erase;
 mod evict;
 mod feed;
 mod file;
@@ -94,6 +95,7 @@ pub struct LayerStore {
     compaction_error: Mutex<Option<String>>,
     /// How often compaction has freed what it could.
     pub(crate) compaction_rounds: AtomicU64,
+    requested_end: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
 }

@@ -21,6 +21,7 @@ mod segment;
 mod truncate;
 mod reserve;
 mod space;
+mod erasure;
 mod marker;
 mod flush_mark;
 mod data_dir;

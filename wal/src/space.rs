@@ -5,7 +5,7 @@
 mod budget;
 
 use std::fs;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use headwater_protocol::status::DiskStatus;
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::DataDir;
+use crate::erasure::Erasure;
 use crate::layers::LayerStore;
 use crate::reserve::free_bytes;
 use crate::segment::{TEMP_EXTENSION, files_with};
@@ -30,6 +31,8 @@ pub(crate) struct Space {
     /// The ring buffer's size, once this node has been the RW.
     pub(crate) ring_bytes: AtomicU64,
     needs_record: Notify,
+    pub(crate) erasure: Mutex<Erasure>,
+    is_unmeasurable: AtomicBool,
     /// How often the checkpointer has freed what it could.
     pub(crate) checkpoint_rounds: AtomicU64,
 }
@@ -77,7 +80,7 @@ impl DataDir {
         *self.space.subject.lock() = Subject { log: Arc::downgrade(log), store, headroom };
     }
 
-    /// Returns when a checkpoint would free disk space, but the newest one already starts at the log's end.
+    /// Returns when a checkpoint would free disk space or complete an erasure, but the log has to grow first.
     pub async fn needs_record(&self) {
         self.space.needs_record.notified().await;
     }
@@ -101,6 +104,12 @@ impl DataDir {
         let Subject { log, store, headroom } = self.space.subject.lock().clone();
         let (state, store) = (log.upgrade()?.checkpoint_bytes(), store.upgrade());
         let sizes = self.measure(state + self.space.underestimate.load(Relaxed), store.as_deref());
+        if sizes.is_none()
+            && self.reserve.file_bytes().is_some()
+            && !self.space.is_unmeasurable.swap(true, Relaxed)
+        {
+            tracing::warn!("cannot measure the disk; appends may use its headroom");
+        }
         let budget = sizes.map(|sizes| sizes.budget(headroom));
         self.health().set_budget(budget);
         store.inspect(|store| store.set_budget(budget.unwrap_or_default()));

@@ -1,6 +1,7 @@
 //! The RW's archiver: uploads committed log, layers and checkpoints, and replaces what disappears from the archive.
 
 mod audit;
+mod erasure;
 mod health;
 mod identity;
 mod layers;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use headwater_protocol::status::ArchiveStatus;
 use headwater_protocol::{EpochStart, Lsn};
+use headwater_shard_log::ShardLog;
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{RangeVerifier, Wal, checkpoint};
 use parking_lot::Mutex;
@@ -44,6 +46,7 @@ pub struct Archiver {
     archive: Archive,
     wal: Arc<Wal>,
     store: Arc<LayerStore>,
+    state: Option<Arc<ShardLog>>,
     every: Duration,
     archived: watch::Sender<Lsn>,
     /// Set to upload without waiting for the interval.
@@ -61,6 +64,7 @@ impl Archiver {
             archive,
             wal,
             store: Arc::default(),
+            state: None,
             every,
             archived: watch::Sender::new(Lsn::ZERO),
             hurry: watch::Sender::new(false),
@@ -125,6 +129,7 @@ impl Archiver {
             let (next, epoch) = self.place(at);
             let is_due = committed.since(next) >= OBJECT_BYTES
                 || epoch.epoch < self.wal.epoch()
+                || next < self.wal.dir().erasure_boundary().unwrap_or_default()
                 || uploaded.elapsed() >= self.every
                 || self.health.lock().needs_log_from(next);
             let is_due = *hurry.borrow_and_update() || is_due;
@@ -155,6 +160,7 @@ impl Archiver {
                 loop {
                     self.archive_new_checkpoint(&mut inventory).await?;
                     self.archive_layers(&mut inventory).await?;
+                    self.supersede_erased(&mut inventory).await?;
                     self.report(Task::Checkpoints, None);
                     sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
                     if Instant::now() >= probe_at {

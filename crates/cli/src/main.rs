@@ -20,6 +20,7 @@ mod output;
 mod promote;
 mod forget;
 mod durability;
+mod erase;
 mod upgrade_format;
 mod restore;
 mod archive;
@@ -167,6 +168,9 @@ enum Command {
     /// Move an upgraded cluster to the newest log format; this cannot be undone
     #[command(after_long_help = help!("upgrade-format"))]
     UpgradeFormat,
+    /// Erase all deleted and truncated entries from the files of every node
+    #[command(after_long_help = help!("erase"))]
+    Erase(erase::EraseArgs),
     /// Restore an archive to an LSN or a point in time, or list its contents
     #[command(after_long_help = help!("restore", "epochs"))]
     Restore(restore::RestoreArgs),
@@ -252,6 +256,7 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Forget(args) => forget::run(out, cluster, args).await,
         Command::CommitMode(args) => durability::commit_mode(out, cluster, args).await,
         Command::AcknowledgeLoss => durability::acknowledge_loss(out, cluster).await,
+        Command::Erase(args) => erase::run(out, cluster, args).await,
         Command::UpgradeFormat => upgrade_format::run(out, cluster).await,
         Command::Archive(command) => archive::run(out, command).await,
         Command::Restore(args) => restore::run(out, args).await,

@@ -202,6 +202,7 @@ fn dump_record(
             json!({ "kind": "format", "format": record.format() }),
             format!("format      {}", record.format()),
         ),
+        AnyRecord::Erasure => (json!({ "kind": "erase" }), "erase".into()),
         other => unreachable!("a record of format {} needs a description", other.format()),
     };
     let people = || {

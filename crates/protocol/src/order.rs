@@ -78,6 +78,8 @@ pub enum AdminCommand {
         /// The latest such promotion that the operator has seen.
         epoch: Epoch,
     },
+    /// To the RW: log an erasure record, and respond once that is committed (X1).
+    Erase,
 }
 
 /// A node's acknowledgement of a control command.

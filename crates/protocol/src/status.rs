@@ -3,6 +3,7 @@
 mod archive;
 mod diagnose;
 mod embedded;
+mod erasure;
 mod failover;
 mod disk;
 mod health;
@@ -23,6 +24,7 @@ pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use disk::DiskStatus;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
+pub use erasure::ErasureStatus;
 pub use failover::{ElectionFloor, FailoverStatus, LogPosition, Tolerance};
 pub use health::{ClockJump, ElectionStatus, HealthStatus};
 pub use history::HistoryStatus;

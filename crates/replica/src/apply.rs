@@ -249,7 +249,8 @@ impl Applier {
                             ),
                             AnyRecord::V1(Record::EpochStart(..) | Record::Close)
                             | AnyRecord::Format
-                            | AnyRecord::Format4 => {}
+                            | AnyRecord::Format4
+                            | AnyRecord::Erasure => {}
                             AnyRecord::Commit(steps) => {
                                 if steps.first().is_some_and(|step| step.kind == StepKind::Expire) {
                                     self.last_expiry = record.end;

@@ -77,6 +77,8 @@ pub struct Reader {
     cursor: Cursor,
     schedule: Option<Schedule>,
     wal: Option<Arc<dyn WalSource>>,
+    /// X3: the WAL up to here may have entries that were erased before the feed started.
+    erased: Lsn,
     /// Bounds on the LSNs of the entries that must come from layers, as the last read found them.
     cold: Option<RangeInclusive<Lsn>>,
     /// What the next read takes at least.
@@ -98,7 +100,17 @@ impl Reader {
         watches: Vec<PrefixWatch>,
         cursor: Cursor,
     ) -> Reader {
-        Reader { log, prefixes, watches, cursor, schedule: None, wal: None, cold: None, effort: Effort::Long }
+        Reader {
+            erased: log.erasure(),
+            log,
+            prefixes,
+            watches,
+            cursor,
+            schedule: None,
+            wal: None,
+            cold: None,
+            effort: Effort::Long,
+        }
     }
 
     /// Lets it read recent changes from `wal`. Call it before the first read.
@@ -179,7 +191,10 @@ impl Reader {
 
     /// The size of the WAL from the cursor to `end`, if the node has all of that.
     fn wal_bytes(&self, end: Lsn) -> Option<u64> {
-        self.wal.as_ref().filter(|_| self.cursor.lsn > Lsn::ZERO)?.bytes_between(self.passed(), end)
+        self.wal
+            .as_ref()
+            .filter(|_| self.cursor.lsn > Lsn::ZERO && self.cursor.lsn >= self.erased)?
+            .bytes_between(self.passed(), end)
     }
 
     fn is_wal_cheaper(&self, end: Lsn) -> bool {

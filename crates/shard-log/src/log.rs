@@ -74,6 +74,7 @@ pub struct ShardLog {
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
     deleted: AtomicU64,
+    erasure: AtomicU64,
     last_expiry: AtomicU64,
     scopes: Mutex<Scopes>,
     has_commits: AtomicBool,
@@ -125,6 +126,7 @@ impl ShardLog {
             restored_at: CachePadded::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
+            erasure: AtomicU64::new(0),
             last_expiry: AtomicU64::new(0),
             scopes: Mutex::default(),
             has_commits: AtomicBool::new(false),

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use headwater_archive::Archive;
 use headwater_node::{Host, Stop};
 use headwater_protocol::Lsn;
-use headwater_protocol::status::HistoryStatus;
+use headwater_protocol::status::{ErasureStatus, HistoryStatus};
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::{Checkpointer, Metadata, Sources};
 use headwater_wal::layers::{self, LayerStore, Maintenance, Progress, Worker};
 use headwater_wal::{DataDir, FileError, OpenError, RecentLog};
 
 use crate::{LogPrefix, Sender, Upkeep};
+
+/// The most corrupt layers that the status of an erasure names.
+const CORRUPT_FILES_MAX: usize = 20;
 
 /// What the storage threads need to know of a role's log.
 pub trait Role: Send + Sync + 'static {
@@ -60,6 +63,21 @@ impl Storage {
     /// The status of the layers. It does not touch the disk.
     pub fn status(&self) -> Option<HistoryStatus> {
         layers::status(&self.log, self.layers.as_deref())
+    }
+
+    /// The progress of the last erasure, if there was one. It does not touch the disk.
+    pub fn erasure(&self, dir: Option<&DataDir>) -> Option<ErasureStatus> {
+        let mut status = ErasureStatus::default();
+        status.lsn = Some(self.log.erasure()).filter(|lsn| *lsn > Lsn::ZERO)?;
+        let (is_done, mut copies) = dir.map_or((true, Vec::new()), |dir| dir.erasure_progress(status.lsn));
+        let layers = self.layers.as_deref().map(LayerStore::layers).unwrap_or_default();
+        let earlier = layers.iter().filter(|layer| layer.precedes_erasure(status.lsn));
+        let (corrupt, valid): (Vec<_>, Vec<_>) = earlier.partition(|layer| layer.is_corrupt());
+        let corrupt = corrupt.iter().filter(|layer| layer.bytes > 0 || layer.is_offloaded());
+        copies.extend(corrupt.take(CORRUPT_FILES_MAX).map(|layer| layer.path.clone()));
+        (status.history_files, status.log_pending) = (valid.len() as u64, !is_done);
+        status.copies = copies.iter().map(|path| path.display().to_string()).collect();
+        Some(status)
     }
 
     /// Serves the layers to other nodes until `stop`.
@@ -111,7 +129,7 @@ impl Storage {
             };
             let log_bytes = host.common.checkpoint_bytes.as_u64();
             running.checkpointer =
-                Some(Checkpointer::spawn(dir.clone(), self.log.clone(), log_bytes, sources)?);
+                Some(Checkpointer::spawn_for_role(dir.clone(), self.log.clone(), log_bytes, sources, is_rw)?);
         }
         running.maintenance = self.worker(move || role.progress()).map(Worker::spawn).transpose()?;
         Ok(running)

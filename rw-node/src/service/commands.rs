@@ -16,6 +16,8 @@ use uuid::Uuid;
 
 use super::Rw;
 use crate::retention::timekeeper;
+use crate::write::condition::CommitCondition;
+use crate::write::writer::{Decided, Writer};
 
 /// A close record has no body.
 const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
@@ -26,6 +28,10 @@ impl Rw {
             (Ok(order), _) => self.clone().execute(order, deadline).boxed(),
             (_, Ok(AdminCommand::UpgradeFormat { format })) => {
                 self.clone().upgrade_format(format, deadline).boxed()
+            }
+            (_, Ok(AdminCommand::Erase)) => {
+                info!("an operator requested an erasure");
+                self.clone().commit_record(deadline, Writer::erase).boxed()
             }
             (_, Ok(AdminCommand::ConfirmClock)) => self.clone().confirm_clock().boxed(),
             (_, Ok(AdminCommand::SetCommitMode { mode })) => {
@@ -77,11 +83,18 @@ impl Rw {
         }
         // `log_format_max = 3` permits the upgrade to 3. The client reads the resulting format from the status.
         let format = format.min(self.committer.writer.gate.format_max().max(formats::ENTRY_META));
-        // Use a blocking thread, because the upgrade takes the writer lock and writes the node file (C2).
+        self.commit_record(deadline, move |writer, condition| writer.upgrade_format(format, condition)).await
+    }
+
+    async fn commit_record(
+        self: Arc<Self>,
+        deadline: Instant,
+        decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
+    ) -> Result<LastRecord, Error> {
+        // Use a blocking thread, because this takes the writer lock and may write the node file (C2).
         let rw = self.clone();
         let decided = tokio::task::spawn_blocking(move || {
-            let handled =
-                rw.decide(None, deadline, |writer, condition| writer.upgrade_format(format, condition));
+            let handled = rw.decide(None, deadline, decide);
             rw.wal.wake_flusher();
             handled
         });

@@ -3,6 +3,7 @@
 //! A decision may depend on uncommitted records. [`commit`](crate::write::commit) determines when it can be returned.
 
 mod atomic;
+mod erasure;
 mod format;
 mod once;
 mod plan;
@@ -55,6 +56,8 @@ pub(crate) enum Write {
     Commit(Vec<Step>),
     /// The start of this format: 3 or later.
     Format(u32),
+    /// An erasure record (X1).
+    Erasure,
 }
 
 impl Write {
@@ -76,6 +79,7 @@ impl Write {
             Write::One(change, _) => Prepared::new(change),
             Write::Commit(steps) => Prepared::commit(steps),
             Write::Format(format) => Prepared::start_of_format(*format),
+            Write::Erasure => unreachable!("its record depends on its LSN"),
         }
     }
 
@@ -92,6 +96,7 @@ impl Write {
                     && steps.iter().all(|step| !step.kind.adds() || is_exempt(step.shard.as_str()))
             }
             Write::Format(_) => false,
+            Write::Erasure => true,
         }
     }
 
@@ -107,7 +112,7 @@ impl Write {
             Write::Commit(steps) => {
                 steps.iter().for_each(|step| table.stamp_range(step.shard.as_str(), step.touched(), lsn));
             }
-            Write::Format(_) => {}
+            Write::Format(_) | Write::Erasure => {}
         }
     }
 
@@ -129,6 +134,10 @@ impl Write {
                 let runs = steps.chunk_by(|a, b| a.shard == b.shard);
                 visible.extend(runs.map(|run| (run[0].shard.clone(), lsn)));
                 applier.commit(steps)
+            }
+            Write::Erasure => {
+                applier.start_erasure();
+                Ok(())
             }
             Write::Format(format) => {
                 applier.start_format(format);
@@ -392,7 +401,7 @@ impl State {
         }
         let format = match write {
             Write::One(..) => formats::FIRST,
-            Write::Commit(_) => formats::COMMITS,
+            Write::Commit(_) | Write::Erasure => formats::COMMITS,
             Write::Format(format) => format,
         };
         if format > formats::FIRST {

@@ -12,10 +12,10 @@ use headwater_shard_log::ShardLog;
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
-use super::{Info, Metadata, inspect, list, write};
+use super::{Info, Metadata, inspect, list, verify, write};
 use crate::data_dir::DataDir;
-use crate::error::FileError;
-use crate::segment::remove_if_exists;
+use crate::error::{FileError, OpenError};
+use crate::segment::{remove_if_exists, sync_dir};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_wal::checkpoint::keeper";
@@ -58,6 +58,17 @@ impl Checkpointer {
         log_bytes: u64,
         sources: Sources,
     ) -> Result<Checkpointer, FileError> {
+        Checkpointer::spawn_for_role(dir, log, log_bytes, sources, true)
+    }
+
+    /// Like [`Checkpointer::spawn`]. Only an RW can [advance the log](DataDir::needs_record) for a second checkpoint.
+    pub fn spawn_for_role(
+        dir: Arc<DataDir>,
+        log: Arc<ShardLog>,
+        log_bytes: u64,
+        sources: Sources,
+        is_rw: bool,
+    ) -> Result<Checkpointer, FileError> {
         let newest = list(dir.path())?.first().map(|(lsn, _)| *lsn).unwrap_or_default();
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
@@ -68,7 +79,7 @@ impl Checkpointer {
         dir.replenish_reserve();
         let thread_shared = shared.clone();
         let path = dir.path().to_owned();
-        let worker = Worker { dir, log, log_bytes, sources };
+        let worker = Worker { dir, log, log_bytes, sources, is_rw };
         let thread =
             thread::Builder::new().name("checkpoint".into()).spawn(move || worker.run(&thread_shared));
         let thread = thread.map_err(FileError::of("start a thread for", &path))?;
@@ -98,6 +109,7 @@ struct Worker {
     log: Arc<ShardLog>,
     log_bytes: u64,
     sources: Sources,
+    is_rw: bool,
 }
 
 impl Worker {
@@ -126,17 +138,26 @@ impl Worker {
             let newest = Lsn::new(shared.newest.load(Ordering::Relaxed));
             let request = *self.dir.checkpoint_request.lock();
             let budget = self.dir.update_budget();
+            let position = (self.sources.about)();
+            let reviewed = position.as_ref().map_or(Ok(()), |now| self.review_erasure(now, newest));
+            let boundary = self.dir.erasure_boundary().filter(|boundary| older < *boundary);
             let frees_space = |now: &Metadata| {
                 let log_bytes = now.history.bytes_between(older, now.from.lsn);
                 budget.is_some_and(|(sizes, budget)| sizes.wants_checkpoints(&budget, log_bytes))
             };
-            match (self.sources.about)() {
+            let erases =
+                |now: &Metadata| boundary.is_some_and(|lsn| now.from.lsn >= lsn) && now.from.lsn > newest;
+            if boundary.is_some() {
+                self.dir.request_record();
+            }
+            match position {
                 // W12: the log is deleted only behind two checkpoints, and no append can follow a removal.
                 Some(metadata) if frees_space(&metadata) && metadata.from.lsn <= newest => {
                     self.dir.request_record()
                 }
                 Some(metadata)
                     if frees_space(&metadata)
+                        || erases(&metadata)
                         || metadata.history.bytes_between(newest, metadata.from.lsn)
                             >= self.log_bytes.max(last_bytes)
                         || (newest < request && request <= metadata.from.lsn) =>
@@ -155,7 +176,7 @@ impl Worker {
                 }
                 _ => {}
             }
-            let delete_error = self.delete_obsolete_files().err();
+            let delete_error = self.delete_obsolete_files().and(reviewed).err();
             self.dir.space.checkpoint_rounds.fetch_add(1, Ordering::Relaxed);
             self.dir.health().set_checkpoint_error(write_error.as_ref().or(delete_error.as_ref()));
             if let Some(error) = delete_error {
@@ -163,6 +184,24 @@ impl Worker {
                 pause = RETRY_INTERVAL;
             }
         }
+    }
+
+    /// X3: an RO whose log stands still gets no second checkpoint. It keeps one, as after a rebuild, once that is verified.
+    fn review_erasure(&self, now: &Metadata, newest: Lsn) -> Result<(), FileError> {
+        let review = || -> Result<(), OpenError> {
+            let is_stuck = !self.is_rw && now.from.lsn == newest;
+            if self.dir.erasure_boundary().is_some_and(|boundary| is_stuck && newest >= boundary)
+                && let [(from, kept), older @ ..] = &list(self.dir.path())?[..]
+            {
+                verify(kept)?;
+                older.iter().try_for_each(|(_, path)| remove_if_exists(path))?;
+                sync_dir(self.dir.path())?;
+                (self.sources.recycle)(*from)?;
+            }
+            self.dir.review_erasure(self.log.erasure(), now.segment_bytes)
+        };
+        review()
+            .map_err(|error| FileError::of("erase the log in", self.dir.path())(std::io::Error::other(error)))
     }
 
     fn newest_bytes(&self) -> u64 {

@@ -134,6 +134,11 @@ pub(super) struct RunHeader {
 }
 
 impl RunHeader {
+    /// The item that has the LSN of the last erasure record. No shard has its head.
+    pub(super) fn erasure(lsn: Lsn) -> RunHeader {
+        RunHeader { lsn, head: u64::MAX - 2, first: 0, entries: 0, name_bytes: 0, cold_words: 0 }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let lengths =
             u64::from(self.entries) | u64::from(self.name_bytes) << 32 | u64::from(self.cold_words) << 48;

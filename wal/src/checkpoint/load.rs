@@ -95,6 +95,10 @@ fn install_all(
                 log.install_expired(&scope, expired);
                 continue;
             }
+            Item::Erasure(lsn) => {
+                log.record(lsn, None).start_erasure();
+                continue;
+            }
             Item::Removal(removal) => {
                 let name = previous.take().ok_or_else(|| blocks.malformed("a removal has no shard"))?;
                 log.install_removal(&name, removal);
@@ -185,7 +189,7 @@ pub fn resident_memory(path: &Path) -> Result<u64, OpenError> {
             Item::Shard(Shard { name, cold, .. }) => {
                 shard_memory(&name) + cold.as_ref().map_or(0, Cold::memory)
             }
-            Item::Removal(_) | Item::Receipts(_) | Item::Expired(_) => 0,
+            Item::Removal(_) | Item::Receipts(_) | Item::Expired(_) | Item::Erasure(_) => 0,
         });
     }
     Ok(memory)
@@ -197,6 +201,7 @@ enum Item {
     /// The latest removal from the previous shard.
     Removal(Removal),
     Receipts(receipts::Page),
+    Erasure(Lsn),
     Expired((Vec<u8>, Expired)),
 }
 
@@ -211,6 +216,12 @@ impl Item {
         let header = Shard::read_header(blocks)?;
         if header.head == receipts::MARK && opened.format.format_4_since.is_some() {
             return receipts::Page::read(header, blocks, opened.info.from.lsn).map(Item::Receipts);
+        }
+        if header == RunHeader::erasure(header.lsn) && opened.format.format_4_since.is_some() {
+            let is_valid = header.lsn.is_possible() && header.lsn <= opened.info.whole;
+            return is_valid
+                .then_some(Item::Erasure(header.lsn))
+                .ok_or_else(|| blocks.malformed("invalid erasure LSN"));
         }
         if header.head == expired::MARK && opened.format.format_4_since.is_some() {
             return expired::read(header, blocks, opened.info.whole).map(Item::Expired);

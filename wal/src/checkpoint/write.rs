@@ -139,6 +139,10 @@ fn create(
         shards.newest = shards.newest.max(expired.lsn);
         shards.blocks.put(&expired::encode(&scope, expired))?;
     }
+    if let Some(lsn) = Some(log.erasure()).filter(|lsn| *lsn > Lsn::ZERO) {
+        shards.newest = shards.newest.max(lsn);
+        shards.blocks.put(&RunHeader::erasure(lsn).encode())?;
+    }
     // Start over if the log has begun to use a later format or eviction since the header was written, because the
     // header must declare them. Each begins only once, so there are at most four restarts.
     if (log.features(), uses_layers()) != (format, has_layers) {

@@ -82,6 +82,7 @@ impl Worker {
             let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
             let removals = (self.log.cold_removals(), self.log.deleted(), corrupt, disk.low, disk.exhausted);
             let awaited = self.awaited_bytes.load(Relaxed);
+            let is_erasing = self.is_erasing();
             let is_due = (awaited > 0 && self.can_cluster(awaited))
                 || surveyed.is_none_or(|(seen, count)| {
                     seen != removals || layers.len() > count + policy::MERGED_MAX.min(count / 8)
@@ -89,8 +90,9 @@ impl Worker {
             let is_consistent =
                 || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
             // W12: appends wait for the next survey.
-            let has_paused = ended.elapsed() >= if disk.exhausted { pause.min(RETRY) } else { pause };
-            if !layers.is_empty() && is_due && has_paused && is_consistent() {
+            let has_paused =
+                ended.elapsed() >= if disk.exhausted || is_erasing { pause.min(RETRY) } else { pause };
+            if (is_erasing || !layers.is_empty() && is_due) && has_paused && is_consistent() {
                 let result = self.compact();
                 (ended, pause) =
                     (Instant::now(), result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took)));
@@ -105,8 +107,12 @@ impl Worker {
     /// survey's duration.
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
         self.store.fill_stubs();
-        let began = Instant::now();
+        let (began, applied) = (Instant::now(), self.applied());
         let Survey { layers, mut usages, mut fragments, skipped, has_more } = self.survey()?;
+        let took = began.elapsed();
+        if let count @ 1.. = self.erase(&layers, &usages, applied)? {
+            return Ok((count, took));
+        }
         let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
         let disk = *self.store.scratch.budget.lock();
         for (layer, usage) in layers.iter().zip(&mut usages) {
@@ -119,7 +125,7 @@ impl Worker {
                 .take_if(|usage| is_expiring && !disk.exhausted && usage.awaits_expiry(layer.is_offloaded()))
                 .is_some();
         }
-        let (mut groups, took) = (policy::compactions(&usages, disk), began.elapsed());
+        let mut groups = policy::compactions(&usages, disk);
         // Rewrite the groups with the least live data first: on a nearly full disk, they free space for the others.
         groups.sort_by_key(|group| live_bytes(&usages[group.clone()]));
         let until = Instant::now() + RETRY.max(survey_pause(took));
@@ -164,11 +170,10 @@ impl Worker {
         limit: Duration,
     ) -> Result<usize, FileError> {
         let Some(bytes_min) = self.store.limits.clustered_bytes() else { return Ok(0) };
-        let applied = || (self.progress)().map_or(Lsn::ZERO, |progress| progress.applied);
         let (until, mut count) = (Instant::now() + limit, 0);
         let awaited = self.awaited_bytes.swap(0, Relaxed);
         for group in clustering::groups(fragments, bytes_min) {
-            let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), applied());
+            let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), self.applied());
             if began > until {
                 break;
             }
@@ -181,7 +186,7 @@ impl Worker {
             }
             self.rewrite(&layers[group.clone()], &usages[group])?;
             count += 1;
-            if applied().since(before) > bytes / BUSY_DIVISOR {
+            if self.applied().since(before) > bytes / BUSY_DIVISOR {
                 self.sleep((began.elapsed() * BUSY_PAUSE_FACTOR).min(BUSY_PAUSE_MAX));
             }
         }
@@ -193,24 +198,26 @@ impl Worker {
     }
 
     /// Replaces adjacent layers with one that has their live entries, unless any has been replaced since the survey.
-    fn rewrite(&self, layers: &[Arc<Layer>], usages: &[Option<Usage>]) -> Result<(), FileError> {
+    pub(super) fn rewrite(&self, layers: &[Arc<Layer>], usages: &[Option<Usage>]) -> Result<(), FileError> {
         let _exclusive = (self.store.working.read(), self.store.replacing.lock());
         if !layers.iter().all(|layer| self.store.has(layer)) {
             return Ok(());
         }
         let sources = layers.iter().zip(usages).filter(|(_, usage)| usage.is_none_or(|usage| usage.live > 0));
         let sources = Vec::from_iter(sources.map(|(layer, _)| layer.clone()));
+        let began = self.applied();
         let range = layers[0].name.from..layers[layers.len() - 1].name.to;
         let lowest = |layer: &Layer, shard: &[u8]| {
             // O3: keep a truncate's last removed entry until its LSN is known, which feeds need to detect gaps.
             let (lowest, inexact) = lowest(&self.log, layer, shard);
+            let inexact = inexact.filter(|removal| removal.meta.lsn() > self.log.erasure());
             self.check_stop().map(|()| inexact.map_or(lowest, |removal| lowest.min(removal.last.get())))
         };
-        self.store.merge(range, &sources, lowest)?.publish(self.durable_horizon()?)
+        self.publish(self.store.merge(range, &sources, lowest)?, began).map(drop)
     }
 
     /// Waits up to [`RETRY`] for offloading to free disk space (A5). Returns whether there is room.
-    fn wait_for_room(&self) -> bool {
+    pub(super) fn wait_for_room(&self) -> bool {
         let until = Instant::now() + RETRY;
         while !self.store.has_room() && Instant::now() < until && self.sleep(TICK) {}
         self.store.has_room()
@@ -223,7 +230,7 @@ impl Worker {
     }
 
     /// A3: only the RW rewrites an offloaded layer, and only if the result will supersede it in the archive.
-    fn may_rewrite(&self, layer: &Layer) -> bool {
+    pub(super) fn may_rewrite(&self, layer: &Layer) -> bool {
         let is_older = || (self.progress)().is_some_and(|progress| layer.name.horizon < progress.newest);
         !layer.is_offloaded() || (self.store.rewrites_archive() && is_older())
     }

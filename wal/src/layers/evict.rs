@@ -151,7 +151,7 @@ impl Worker {
 
     /// The end for the next layer. `end` comes from sampling, which can miss large entries, so this halves the layer's
     /// range while it holds too much data, but not below `end_min`.
-    fn fit(&self, mut end: Lsn, end_min: Lsn) -> Result<Lsn, FileError> {
+    pub(super) fn fit(&self, mut end: Lsn, end_min: Lsn) -> Result<Lsn, FileError> {
         let (start, bytes_max) = (self.store.end(), 2 * policy::LAYER_BYTES_MAX);
         loop {
             let (bytes, half) =
@@ -171,7 +171,7 @@ impl Worker {
 
     /// Writes the resident entries of `range` to a layer. The caller holds `extending`.
     pub(super) fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {
-        let mut draft = Draft::new(&self.store, range)?;
+        let (began, mut draft) = (self.applied(), Draft::new(&self.store, range.clone())?);
         for name in self.log.shards_where(|shard| !shard.resident_in(&draft.range).is_empty()) {
             let mut next = Some(0);
             while let Some(from) = next {
@@ -192,6 +192,6 @@ impl Worker {
                 next = after;
             }
         }
-        draft.publish(self.durable_horizon()?)
+        if self.publish(draft, began)? { Ok(()) } else { self.write(range) }
     }
 }

@@ -116,7 +116,11 @@ impl Scan<'_> {
         {
             AnyRecord::V1(Record::Change(change)) => records.change(header.lsn, header.time_ms, change),
             AnyRecord::Commit(steps) => records.commit(header.lsn, header.time_ms, steps),
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::WithReceipt(_) => {
+            AnyRecord::V1(_)
+            | AnyRecord::Format
+            | AnyRecord::Format4
+            | AnyRecord::Erasure
+            | AnyRecord::WithReceipt(_) => {
                 records.commit(header.lsn, header.time_ms, Vec::new());
             }
         }

@@ -56,6 +56,8 @@ pub enum AnyRecord {
     Format4,
     /// A receipt, and its write: a change, or a commit that may be empty (I1).
     WithReceipt(Box<(Receipt, AnyRecord)>),
+    /// Has every node erase the entries that were removed before it (X1).
+    Erasure,
 }
 
 impl AnyRecord {
@@ -77,7 +79,7 @@ impl AnyRecord {
             AnyRecord::V1(_) => formats::FIRST,
             AnyRecord::Commit(_) => formats::COMMITS,
             AnyRecord::Format => formats::ENTRY_META,
-            AnyRecord::Format4 => formats::EPOCH_IDS,
+            AnyRecord::Format4 | AnyRecord::Erasure => formats::EPOCH_IDS,
             AnyRecord::WithReceipt(_) => formats::RECEIPTS,
         }
     }
@@ -90,6 +92,10 @@ impl AnyRecord {
             AnyRecord::V1(Record::EpochStart(..) | Record::Close) => Ok(()),
             AnyRecord::Commit(steps) => applier.commit(steps),
             AnyRecord::WithReceipt(parts) => apply_with_receipt(*parts, applier),
+            AnyRecord::Erasure => {
+                applier.start_erasure();
+                Ok(())
+            }
             AnyRecord::Format | AnyRecord::Format4 => {
                 applier.start_format(self.format());
                 Ok(())
@@ -106,6 +112,7 @@ impl AnyRecord {
             AnyRecord::V1(Record::EpochStart(..) | Record::Close)
             | AnyRecord::Format
             | AnyRecord::Format4
+            | AnyRecord::Erasure
             | AnyRecord::WithReceipt(_) => (None, &[][..]),
             AnyRecord::Commit(steps) => (None, &steps[..]),
         };

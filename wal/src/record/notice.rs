@@ -2,15 +2,18 @@
 //! without a write, and start with a code that no receipt has.
 //!
 //! An expiry of tombstones (T6) has, for each: the u16 lengths of its name and its scope, its u64 head, and its name.
+//! An erasure (X1) has nothing more, and padding has zeros.
 
 use bytes::{Buf, BufMut};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 
-use super::Prepared;
+use super::{AnyRecord, Prepared};
 
 const EXPIRY: u8 = 128;
+const ERASURE: u8 = 129;
+const PADDING: u8 = 130;
 const TOMBSTONE_BYTES: usize = 2 + 2 + 8;
 
 impl Prepared {
@@ -29,11 +32,34 @@ impl Prepared {
         };
         Prepared::wrapping(1 + bytes, encode, &[], start)
     }
+
+    /// Like [`Prepared::expiry`], for an erasure.
+    pub fn erasure(start: Lsn) -> Prepared {
+        Prepared::wrapping(1, |out| out.put_u8(ERASURE), &[], start)
+    }
+
+    /// Like [`Prepared::expiry`], for a record of more than `bytes` that is read as an empty commit.
+    pub fn padding(bytes: usize, start: Lsn) -> Prepared {
+        let encode = |out: &mut &mut [u8]| {
+            out.put_u8(PADDING);
+            out.put_bytes(0, bytes);
+        };
+        Prepared::wrapping(1 + bytes, encode, &[], start)
+    }
 }
 
 /// `None` if the bytes are no notice.
-pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Step>> {
-    let (mut bytes, mut steps) = (bytes.strip_prefix(&[EXPIRY])?, Vec::new());
+pub(super) fn decode(bytes: &[u8]) -> Option<AnyRecord> {
+    match bytes {
+        [EXPIRY, tombstones @ ..] => expiry(tombstones).map(AnyRecord::Commit),
+        [ERASURE] => Some(AnyRecord::Erasure),
+        [PADDING, ..] => Some(AnyRecord::Commit(Vec::new())),
+        _ => None,
+    }
+}
+
+fn expiry(mut bytes: &[u8]) -> Option<Vec<Step>> {
+    let mut steps = Vec::new();
     while !bytes.is_empty() && steps.len() < COMMIT_OPERATIONS_MAX {
         let [name_bytes, scope_bytes] =
             [bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?].map(usize::from);

@@ -54,7 +54,7 @@ pub(super) fn decode(bytes: &[u8], start: Lsn) -> Option<AnyRecord> {
     let Some((receipt, steps)) = parts.and_then(|(entry, steps)| Some((Receipt::decode(entry)?, steps)))
     else {
         let notice = parts.filter(|(_, steps)| steps.is_empty()).and_then(|(entry, _)| notice::decode(entry));
-        return notice.or_else(|| commit::decode(bytes)).map(AnyRecord::Commit);
+        return notice.or_else(|| commit::decode(bytes).map(AnyRecord::Commit));
     };
     let mut rest = steps;
     let write = match commit::step(&mut rest, None) {

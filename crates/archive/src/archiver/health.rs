@@ -33,6 +33,8 @@ pub(super) struct Health {
     pub(super) corrupt_end: Lsn,
     /// The start of the checkpoint that awaits its upload, and whether it is intact.
     pub(super) verified: Option<(Lsn, bool)>,
+    /// The last erasure record whose entries a prune can delete (X4).
+    pub(super) prunable: Lsn,
     /// The number and size of the archive's layers.
     pub(super) layers: (u64, u64),
     /// Each task's error and its [cause](ArchiveError::cause).

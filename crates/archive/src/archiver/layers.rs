@@ -19,7 +19,7 @@ use crate::{ArchiveError, ArchivedLayer, blocking, coverage};
 
 /// The archive's layers of this history: the last listing, and the uploads since.
 pub(super) struct Inventory {
-    layers: Vec<ArchivedLayer>,
+    pub(super) layers: Vec<ArchivedLayer>,
     /// The highest LSN up to which a checkpoint has needed layers.
     needed: Lsn,
     /// The start and size of the newest checkpoint, which may lack layers.
@@ -128,7 +128,11 @@ impl Archiver {
     }
 
     /// Skips a layer that is corrupt or was replaced.
-    async fn upload_layer(&self, inventory: &mut Inventory, layer: &Arc<Layer>) -> Result<(), ArchiveError> {
+    pub(super) async fn upload_layer(
+        &self,
+        inventory: &mut Inventory,
+        layer: &Arc<Layer>,
+    ) -> Result<(), ArchiveError> {
         let (file, name) = (layer.path.clone(), layer.name);
         // The open file stays readable if compaction deletes it.
         let verified = blocking(move || {

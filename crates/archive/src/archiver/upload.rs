@@ -33,6 +33,8 @@ impl Archiver {
             return Ok(self.skip(from, self.wal.oldest().min(range.end)));
         }
         let end = self.wal.history().end_of_epoch_at(from).map_or(range.end, |end| end.min(range.end));
+        // X4: a prune deletes only whole objects.
+        let end = if from < self.erasure() { end.min(self.erasure()) } else { end };
         let (bytes, wal) = (end.since(from).min(OBJECT_BYTES), self.wal.clone());
         let (mut verifier, oldest) = (*self.verifier.lock(), self.wal.oldest());
         let read = blocking(move || {

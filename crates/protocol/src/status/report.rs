@@ -5,8 +5,8 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArchiveStatus, EmbeddedStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus,
-    RetentionStatus, Tolerance,
+    ArchiveStatus, EmbeddedStatus, ErasureStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus,
+    NodeStatus, RetentionStatus, Tolerance,
 };
 use crate::Lsn;
 use crate::annotations::WriteLoss;
@@ -54,6 +54,9 @@ pub struct NodeReport {
     /// The LSN of the latest deletion whose tombstone has expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_deletion: Option<Lsn>,
+    /// Its progress, once it has applied an erasure record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<ErasureStatus>,
     /// On the RW: how many more members can fail.
     #[serde(default)]
     pub tolerance: Option<Tolerance>,
@@ -91,6 +94,7 @@ impl From<NodeStatus> for NodeReport {
             embedded: None,
             retention: None,
             log_format: None,
+            erasure: None,
             expired_deletion: None,
             tolerance: None,
             write_losses: Vec::new(),

@@ -46,6 +46,11 @@ impl ShardLog {
         LogFormat { has_commits: self.has_commits.load(SeqCst), meta_since, format_4_since }
     }
 
+    /// The LSN of the last erasure record, or 0. No file may keep the entries that were removed before it (X1).
+    pub fn erasure(&self) -> Lsn {
+        Lsn::new(self.erasure.load(SeqCst))
+    }
+
     /// The oldest log format that can describe this state's history.
     pub fn format(&self) -> u32 {
         self.features().number()
@@ -75,6 +80,13 @@ impl RecordApplier<'_> {
     /// Keeps the record's receipt.
     pub fn receipt(self, receipt: Receipt) {
         self.log.receipts().insert(receipt, self.lsn);
+    }
+
+    /// Applies an [erasure record](ShardLog::erasure).
+    pub fn start_erasure(self) {
+        self.log.erasure.fetch_max(self.lsn.get(), SeqCst);
+        // A feed that starts now is after it.
+        self.log.begin_change().applied(self.lsn);
     }
 
     /// Starts log format 3: the entries of all later records keep their metadata.

@@ -8,7 +8,7 @@ use headwater_protocol::{Error, Lsn};
 use super::{Decided, Write, Writer};
 use crate::write::condition::CommitCondition;
 
-fn committed(lsn: Lsn) -> Reply {
+pub(super) fn committed(lsn: Lsn) -> Reply {
     Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() })
 }
 

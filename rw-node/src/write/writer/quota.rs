@@ -114,7 +114,7 @@ impl State {
     #[inline]
     pub(super) fn admit(&self, write: &Write, stored: u64, writer: &Writer) -> Result<u64, Error> {
         let added = match write {
-            Write::One(Change::Truncate { .. }, _) | Write::Format(_) => return Ok(0),
+            Write::One(Change::Truncate { .. }, _) | Write::Format(_) | Write::Erasure => return Ok(0),
             Write::One(Change::Append { shard, seqno, data }, lo) => {
                 // An idle shard grows about as much as a new one.
                 let may_be_new = lo == seqno || writer.log.idle_shards() > 0;
@@ -156,7 +156,7 @@ impl State {
             Write::Commit(steps) if steps.iter().all(|step| step.shard.as_str() == retention::SHARD) => {
                 return Ok(added);
             }
-            Write::One(..) | Write::Format(_) => Demand::new(added, 0),
+            Write::One(..) | Write::Format(_) | Write::Erasure => Demand::new(added, 0),
             Write::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 let shards: HashSet<_> = adding.map(|step| &step.shard).collect();

@@ -8,6 +8,7 @@ use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Shard, Step};
 use headwater_wal::{Prepared, now_ms};
 
+use super::format::committed;
 use super::{Basis, Decided, State, Submission, Write, Writer};
 use crate::config::RING_ENTRIES_MIN;
 use crate::write::condition::CommitCondition;
@@ -117,7 +118,6 @@ impl Writer {
         mut due: Vec<(Step, Lsn)>,
         condition: CommitCondition,
     ) -> Decided {
-        let committed = |lsn| Reply::Commit(Outcome::Committed { lsn, effects: Vec::new() });
         self.once(condition.into(), |state| {
             if let Some(conflict) = state.policy_conflict(version) {
                 return conflict;

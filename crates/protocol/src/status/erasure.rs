@@ -1,0 +1,22 @@
+//! How far a node has erased removed entries.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Lsn;
+
+/// What is left of the entries that were removed before the last erasure record.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ErasureStatus {
+    /// The LSN of that record.
+    pub lsn: Lsn,
+    /// The history files that the node has yet to replace.
+    pub history_files: u64,
+    /// Whether it has yet to delete earlier log or checkpoints.
+    pub log_pending: bool,
+    /// On the RW: whether the archive lacks something without which a prune keeps such entries.
+    pub archive_pending: bool,
+    /// Some of the quarantined and corrupt files that may have such entries. The node does not erase them.
+    pub copies: Vec<String>,
+}
