@@ -28,6 +28,12 @@ def client(cluster: Cluster) -> Iterator[Client]:
 
 
 @pytest.fixture
+def client_without_feed_wal(tmp_path: Path) -> Iterator[Client]:
+    with Cluster(tmp_path, "--feed-wal", "off") as cluster, Client.connect(cluster.nodes, timeout=30) as client:
+        yield client
+
+
+@pytest.fixture
 def prefix() -> str:
     """A prefix that no other test uses."""
     return f"{uuid4().hex}/"

@@ -129,7 +129,7 @@ def test_a_request_id_makes_a_write_safe_to_repeat(client, prefix):
 
 
 def test_retention_policies(api, prefix):
-    limits = {"max_entries": 1, "max_bytes": 1000, "max_age": timedelta(hours=1)}
+    limits = {"max_entries": 1, "max_bytes": 1000, "max_age": timedelta(hours=1), "tombstone_age": timedelta(days=1)}
     assert [api.set_retention(prefix, **limits) for _ in range(2)] == [True, False]
     assert hw.RetentionPolicy(prefix, **limits) in api.retention()
     assert [api.remove_retention(prefix) for _ in range(2)] == [True, False]

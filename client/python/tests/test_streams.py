@@ -31,7 +31,14 @@ def test_where_a_feed_starts(client, prefix):
     assert changes(client.feed(prefix, since=time + timedelta(hours=1), follow=False)) == []
 
 
-def test_a_gap_repeats_until_it_is_skipped(client, prefix):
+def test_a_feed_has_recently_removed_entries(client, prefix):
+    lsn = client.append(prefix, b"a").lsn
+    client.commit(hw.Commit().append(prefix, b"b").delete(prefix))
+    assert changes(client.feed(prefix, after=lsn, follow=False)) == [("append", 1, b"b"), ("delete", 1, b"")]
+
+
+def test_a_gap_repeats_until_it_is_skipped(client_without_feed_wal, prefix):
+    client = client_without_feed_wal
     lsn = client.append(prefix, b"a").lsn
     with client.watch_prefix(prefix) as earlier:
         assert until_complete(earlier) == [("append", 0)]

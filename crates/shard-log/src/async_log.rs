@@ -62,10 +62,10 @@ impl AsyncLog {
         self.0.format()
     }
 
-    /// See [`ShardLog::last_expiry`].
+    /// See [`ShardLog::erasure`].
     #[inline]
-    pub fn last_expiry(&self) -> Lsn {
-        self.0.last_expiry()
+    pub fn erasure(&self) -> Lsn {
+        self.0.erasure()
     }
 
     /// See [`ShardLog::expired`].

@@ -2,7 +2,7 @@
 
 use headwater_protocol::receipt::IdKind;
 use headwater_protocol::{History, LastRecord, Lsn};
-use headwater_shard_log::ShardLog;
+use headwater_shard_log::{ShardLog, StepKind};
 use headwater_wal::{AnyRecord, Flaw, HEADER_BYTES, LogReader, Prepared};
 
 use crate::state::check_state;
@@ -14,6 +14,7 @@ const FORMAT_KIND: u64 = 7;
 /// The input is a sequence of bodies, each after a byte with its length. One of 8 bytes is that of a format record.
 pub(crate) fn run(mut input: &[u8]) {
     let has_receipts = input == include_bytes!("../corpus/commits/receipts");
+    let has_notices = input == include_bytes!("../corpus/commits/notices");
     let epoch_start = LOG.records[0].0;
     let mut log = FILES[0][BLOCK_BYTES..][..epoch_start.end.get() as usize].to_vec();
     while let Some((length, rest)) = input.split_first() {
@@ -41,8 +42,15 @@ pub(crate) fn run(mut input: &[u8]) {
                 break;
             }
         };
-        if let AnyRecord::Commit(steps) = &record {
-            assert_eq!(Prepared::commit(steps).log_bytes(), info.end.since(info.start));
+        if let AnyRecord::Commit(steps) = &record
+            && let Some(first) = steps.first()
+        {
+            let encoded = if first.kind == StepKind::Expire {
+                Prepared::expiry(steps, info.start)
+            } else {
+                Prepared::commit(steps)
+            };
+            assert_eq!(encoded.log_bytes(), info.end.since(info.start));
         }
         if record.clone().apply_with(applied.record(info.end, Some(info.time_ms))).is_err() {
             // A node discards the state.
@@ -60,5 +68,9 @@ pub(crate) fn run(mut input: &[u8]) {
     let receipts = |log: &ShardLog| Vec::from_iter(log.receipts().after(IdKind::Chosen, Lsn::ZERO));
     assert_eq!(receipts(&applied), receipts(&replayed));
     assert!(!has_receipts || receipts(&applied).len() == 6, "the receipts are not reached");
+    assert!(
+        !has_notices || applied.last_expiry().min(applied.erasure()) > Lsn::ZERO,
+        "the notices are not reached"
+    );
     check_state(&applied.into());
 }

@@ -53,6 +53,10 @@ pub(crate) fn run(input: &[u8]) {
         fourth.is_some() || input != include_bytes!("../corpus/tombstones/receipts"),
         "no receipt is reached"
     );
+    assert!(
+        fourth.is_some() || input != include_bytes!("../corpus/tombstones/expired"),
+        "no scope is reached"
+    );
     for (format, log) in [(2, second), (3, third), (4, fourth)] {
         let Some(log) = log else { continue };
         assert_eq!(log.format(), format);

@@ -131,6 +131,14 @@ fn idle_shards_keep_their_heads_through_faults() {
     assert!(outcome["idle_shards"].as_u64() > Some(100), "{said}");
 }
 
+#[test]
+fn names_are_reused_and_entries_erased_through_faults() {
+    let (is_right, said) = simulate(&["--seed", "8004", "--turns", "3", "--accidents", "0"]);
+    assert!(is_right, "{said}");
+    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
+    assert!(outcome["reused_names"].as_u64() > Some(3), "{said}");
+}
+
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {

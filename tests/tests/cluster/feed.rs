@@ -1,7 +1,8 @@
-//! The feed, rules O1 to O4 of `docs/feed.md`.
+//! The feed, rules O1 to O6 of `docs/feed.md`.
 
 mod faults;
 mod starts;
+mod wal;
 
 use headwater_client::Consistency::{Eventual, Strong};
 use headwater_client::FeedStart::{After, AfterLsn, Beginning, Now};
@@ -15,12 +16,15 @@ use tokio::time::timeout;
 use crate::cold::{SHARDS, TINY, data, fill, history};
 use crate::commits::support::{client, committed, name, options, seqno};
 
+/// Has feeds read every position from the state, as they do those before the WAL.
+pub(crate) const STATE_ONLY: (&str, &str) = ("feed-wal", "off");
+
 /// A client that reads only from this node.
 pub(crate) async fn on(node: &Node) -> Client {
     connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(node.address()) }).await
 }
 
-async fn next(feed: &mut Feed) -> Result<FeedBatch, FeedError> {
+pub(crate) async fn next(feed: &mut Feed) -> Result<FeedBatch, FeedError> {
     timeout(PATIENCE, feed.next()).await.expect("the feed is silent")
 }
 
@@ -90,7 +94,7 @@ async fn o2_every_node_has_the_same_feed_and_accepts_its_positions_across_epochs
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o3_a_consumer_may_truncate_what_it_has_processed_and_any_more_is_a_gap() {
-    let mut cluster = Cluster::start(&TINY, &[]).await;
+    let mut cluster = Cluster::start(&[TINY[0], STATE_ONLY], &[]).await;
     fill(&cluster, 0..300).await;
     let (client, shard) = (client(&cluster).await, name("b"));
     let position = After(read(&client, "b", Beginning).await.remove(50).1);
@@ -116,6 +120,7 @@ async fn o3_a_consumer_may_truncate_what_it_has_processed_and_any_more_is_a_gap(
 #[tokio::test(flavor = "multi_thread")]
 async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_counted() {
     let flags = [
+        STATE_ONLY,
         ("entry-bytes-max", "4MiB"),
         ("ring-bytes", "32MiB"),
         ("segment-bytes", "8MiB"),

@@ -216,7 +216,7 @@ async fn a_signal_leaves_a_stalled_reader_with_whole_commits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_is_always_reported() {
-    let cluster = Cluster::start(&[], &[]).await;
+    let cluster = Cluster::start(&[crate::feed::STATE_ONLY], &[]).await;
     let (client, rw) = (client(&cluster).await, &cluster.rw);
     append(&client, &["a", "a", "a", "b"]).await;
     let start = after(&feed(rw, "")[0]);
@@ -268,7 +268,11 @@ async fn a_user_sees_only_its_prefixes_also_in_gaps() {
     fs::write(path("secret"), "the cluster's own secret").unwrap();
     fs::write(path("ann"), run(&rw, "user ann --role reader --shards b/ --shards d/ --file users").stdout)
         .unwrap();
-    rw.set("secret-file", path("secret").display()).set("users", path("users").display()).start().await;
+    rw.set("feed-wal", "off")
+        .set("secret-file", path("secret").display())
+        .set("users", path("users").display())
+        .start()
+        .await;
     let (client, ann) = (
         connect(Options { identity: rw.identity(), ..options(rw.address()) }).await,
         "--user ann --secret-file ann",

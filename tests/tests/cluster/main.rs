@@ -48,6 +48,7 @@ mod disk;
 mod durability;
 mod embedded;
 mod entry_meta;
+mod erase;
 mod examples;
 mod faults;
 mod faulty_host;

@@ -1,7 +1,8 @@
-//! Retention, rules T1 to T5 of `docs/retention.md`.
+//! Retention, rules T1 to T7 of `docs/retention.md`.
 
 mod clock;
 mod faults;
+mod tombstones;
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ async fn lowest(client: &Client, shard: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t2_each_limit_frees_evicted_entries_on_every_node() {
-    let cluster = Cluster::start_of_equals(&[TINY[0], OFTEN], &["tcp"]).await;
+    let cluster = Cluster::start_of_equals(&[TINY[0], OFTEN, crate::feed::STATE_ONLY], &["tcp"]).await;
     let client = client(&cluster).await;
     fill(&cluster, 0..400).await;
     let first = client.scan_with_meta(&name("a"), seqno(0), 1, Strong).await.unwrap().metas[0].unwrap().lsn;

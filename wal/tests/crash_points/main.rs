@@ -8,6 +8,7 @@ mod support;
 mod adopted_layers;
 mod crashes;
 mod offloaded_layers;
+mod replaced_layers;
 mod reused_layers;
 
 use std::fs::{self, File};

@@ -64,6 +64,17 @@ impl<S: FeedSource> Role<S> {
         position.ok_or_else(|| loading(Lsn::ZERO))
     }
 
+    /// O6: where the position of a feed moves to stay within the WAL, if that had no change from there to `passed`.
+    fn renewed(&self, position: Lsn, passed: Lsn) -> Option<Lsn> {
+        let wal = self.source.wal().filter(|_| position < passed)?;
+        let starts = [
+            wal.renewed_position(position, passed),
+            self.log.features().meta_since,
+            Some(self.log.erasure()),
+        ];
+        starts.into_iter().flatten().filter(|lsn| position < *lsn && *lsn <= passed).max()
+    }
+
     /// The cursor for `start`, and the LSN at which its feed has caught up.
     async fn locate(
         &mut self,
@@ -140,15 +151,15 @@ impl<S: FeedSource> Feed<S> {
         charge.set(charge.bytes().saturating_sub(memory.saturating_sub(BATCH_BYTES_MAX)));
         let before = self.delivered.clone();
         (self.delivered.accepted, self.delivered.seen) = (sorted.end.accepted, sorted.end.seen);
-        let passed = match changes.last().filter(|_| !sorted.changes.is_empty()) {
+        // A renewed position comes in a batch of its own, because it can be of a later epoch than the changes.
+        let position = changes.last().map_or(before.lsn, FeedChange::lsn);
+        let renewed =
+            sorted.changes.is_empty().then(|| self.role.renewed(position, sorted.end.lsn)).flatten();
+        let passed = match changes.last().filter(|_| !sorted.changes.is_empty() || renewed.is_some()) {
             Some(last) => last.lsn(),
             None => self.unsent.take()?.sorted.end.lsn,
         };
-        // O6.
-        if changes.is_empty()
-            && gap.is_none()
-            && let Some(lsn) = self.role.source.wal().and_then(|wal| wal.renewed_position(before.lsn, passed))
-        {
+        if let Some(lsn) = renewed.filter(|_| changes.is_empty()) {
             (self.delivered.lsn, self.delivered.step, self.delivered.unordered) = (lsn, u16::MAX, None);
         }
         if self.has_caught_up && changes.is_empty() && gap.is_none() && self.delivered == before {

@@ -129,7 +129,8 @@ async fn stored_positions_resume_and_report_their_gaps() {
     let dir = unpack("format-3-removals.tar.gz");
     let dir = dir.path();
     let (mut node, expected) = (node(dir, "rw"), read_json(dir.join("expected.json")));
-    node.start().await;
+    // The WAL still has the removed entries.
+    node.set("feed-wal", "off").start().await;
     let stored = expected["changes"].as_array().unwrap();
     assert_matches(&feed(dir, node.address(), "f/").0, stored, "from the beginning");
     for (name, case) in expected["positions"].as_object().unwrap() {

@@ -8,6 +8,8 @@ mod eviction;
 mod faults;
 mod format_upgrade;
 mod idle;
+mod reuse;
+mod workload;
 mod liveness;
 mod read_leases;
 mod retention;
@@ -86,6 +88,8 @@ pub(crate) struct Outcome {
     pub(crate) cold_bytes: u64,
     /// The idle shards of all nodes at the end.
     pub(crate) idle_shards: u64,
+    /// How often a name was reused after its tombstone had expired.
+    pub(crate) reused_names: u64,
     /// The bytes of offloaded history files that the nodes read for one final scan each.
     pub(crate) archive_read_bytes: u64,
     /// The entries that retention removed while faults were being injected.
@@ -187,6 +191,7 @@ impl Cluster {
             write_pause_ms: BTreeMap::new(),
             cold_bytes: 0,
             idle_shards: 0,
+            reused_names: 0,
             archive_read_bytes: 0,
             retention_removed: 0,
             promotions: 0,
@@ -275,9 +280,10 @@ impl Cluster {
         }
         self.start_application(&mut load).await?;
         let mut upgrade = self.start_format_upgrade();
-        let retention = self.has_retention.then(|| retention::Workload::start(self.client()));
+        let retention = self.has_retention.then(|| retention::start(self.client()));
         let idle =
             if self.has_idle_shards() { Some(self.start_idle_shards(self.client()).await?) } else { None };
+        let reuse = self.reuses_names().then(|| reuse::start(self.client()));
         let lived = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
@@ -289,6 +295,9 @@ impl Cluster {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
         self.heal_until_stable().await?;
+        if let Some(workload) = reuse {
+            self.outcome.reused_names = workload.finish().await?;
+        }
         if let Some(workload) = idle {
             workload.finish().await?;
         }

@@ -10,7 +10,7 @@ use crate::cold::{HungFile, corrupt_first_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
-    let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
+    let mut cluster = Cluster::start_of_equals(&[STATE_ONLY], &["tcp"]).await;
     let client = client(&cluster).await;
     let cut = name("cut");
     let appended = committed(&client, Commit::new().append(&cut, "0").append(&cut, "1")).await;

@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
-    let cluster = cluster(&[], 1).await;
+    let cluster = cluster(&[crate::feed::STATE_ONLY], 1).await;
     let mut rw = Http::to(&cluster.rw).await;
     let forged = "\r\n\nevent: failure\nid: 0\n\n";
     let operations =

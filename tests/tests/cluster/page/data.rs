@@ -120,7 +120,9 @@ async fn names_and_data_stay_text() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_feed_resumes_and_shows_gaps() {
     let address = format!("127.0.0.1:{}", free_port());
-    let mut cluster = Cluster::start(&[("http-listen", &address), ("http-api", "on")], &["tcp"]).await;
+    let mut cluster =
+        Cluster::start(&[("http-listen", &address), ("http-api", "on"), crate::feed::STATE_ONLY], &["tcp"])
+            .await;
     let browser = &mut page(&cluster.rw).await;
     click(browser, "#data summary", "No shards").await;
     click(browser, "#open-feed", "Live").await;

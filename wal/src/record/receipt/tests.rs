@@ -39,3 +39,20 @@ fn a_record_with_a_receipt_has_the_same_effect_for_a_reader_of_format_3() {
     }
     assert_eq!(new.tombstone(SHARD), None);
 }
+
+#[test]
+fn a_reader_of_format_3_ignores_notices() {
+    let (start, shard) = (Lsn::new(8), ShardName::new("é/1").unwrap());
+    let steps = Vec::from_iter([0, 1, 4].map(|scope| Step::expiring(shard.clone(), Seqno::MAX, scope)));
+    for (record, expected) in [
+        (Prepared::expiry(&steps, start), AnyRecord::Commit(steps.clone())),
+        (Prepared::erasure(start), AnyRecord::Erasure),
+        (Prepared::padding(100, start), AnyRecord::Commit(Vec::new())),
+    ] {
+        let (body, old) = (&bytemuck::cast_slice(record.body())[..record.body_bytes], ShardLog::new());
+        assert_eq!(decode(body, start), Some(expected));
+        old.install_tombstone(ShardName::new(SHARD).unwrap(), Seqno::ZERO, start);
+        old.record(start.advance(record.log_bytes()), None).commit(commit::decode(body).unwrap()).unwrap();
+        assert_eq!((old.len(), old.tombstones()), (0, 1));
+    }
+}

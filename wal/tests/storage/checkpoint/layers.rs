@@ -1,6 +1,8 @@
 //! A state that evicts, compacts and reloads equals one that keeps everything in memory.
 
 mod costs;
+mod erase;
+mod expiry;
 mod feed;
 mod idle;
 mod offload;

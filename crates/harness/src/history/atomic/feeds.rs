@@ -111,7 +111,9 @@ impl Check<'_> {
             if is_moved || self.model.written(shard, seqno) != Some(data) {
                 return wrong("matches no commit");
             }
-            if Some(seqno) <= self.removed_at(shard, self.feed.floor) {
+            // O5: the WAL has removed entries. A feed from the beginning omits them, unless their shard loses more.
+            let before = self.feed.beginning.and_then(|lsn| self.removed_at(shard, lsn));
+            if Some(seqno) <= before && self.sent_by(shard, self.now).map(|removal| removal.last) == before {
                 return wrong("was removed before the request");
             }
             self.model.previous(shard, seqno).map_or(Ok(()), |previous| self.require(shard, previous))?;

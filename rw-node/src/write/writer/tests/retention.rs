@@ -74,3 +74,30 @@ fn undated_entries_age_from_the_first_age_limit() {
     });
     assert!(undated >= first && later == undated, "{first} {undated} {later}");
 }
+
+#[test]
+fn t6_an_expiry_is_ordered_with_the_uncommitted_writes_of_its_names() {
+    let (test, shards) = (in_format_3(), ["reused", "recreated", "deleted again", "expired"]);
+    let commit =
+        |commit: Commit| test.writer.commit(commit.clone(), test.writer.prepare(&commit).unwrap(), LOCAL);
+    let recreate = |shard| Commit::new().recreate(&name(shard), seqno(1), "x");
+    let due = shards.map(name).map(|shard| {
+        let lsn = commit(Commit::new().append(&shard, "x").delete(&shard)).after;
+        (Step::expiring(shard, seqno(0), 0), lsn)
+    });
+    commit(recreate("deleted again").delete(&name("deleted again")));
+    test.make_visible();
+    commit(recreate("recreated"));
+    let expire = |version| test.writer.expire_tombstones(Lsn::new(version), due.to_vec(), LOCAL);
+    assert!(matches!(expire(8).reply, Reply::Commit(Outcome::Conflict { .. })));
+    let lsn = expire(0).after;
+    assert_eq!((expire(0).basis, test.wal.appended()), (Basis::State, lsn));
+    // W4.
+    let refused = commit(recreate("expired"));
+    assert_eq!((refused.reply.error(), refused.after), (Some(&Error::UnknownShard), lsn));
+    assert_eq!(test.cas("reused", None).basis, Basis::Record);
+    test.make_visible();
+    let state =
+        |shard| test.log.snapshot().info(&name(shard), |_| false).map(|it| (it.head.get(), it.deleted));
+    assert_eq!(shards.map(state), [Some((0, false)), Some((1, false)), Some((1, true)), None]);
+}

@@ -5,12 +5,11 @@ use std::time::Duration;
 use fastrand::Rng;
 use headwater_client::{Client, Commit, Consistency, Entry, Seqno, ShardName};
 use headwater_harness::history::UNRECORDED;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use super::Cluster;
 use super::retention::retry;
-use super::{Cluster, PATIENCE};
+use super::workload::Workload;
 
 /// Lower seeds run as they do without this workload.
 const FIRST_SEED: u64 = 7000;
@@ -20,12 +19,6 @@ const SHARDS: usize = 120;
 const ENTRY_BYTES: usize = 6000;
 const PACE: Duration = Duration::from_millis(100);
 
-/// The running client.
-pub(super) struct Workload {
-    stop: oneshot::Receiver<()>,
-    task: JoinSet<Result<(), String>>,
-}
-
 impl Cluster {
     /// Like retention, the client does not pause for an accident that loses `local` writes.
     pub(super) fn has_idle_shards(&self) -> bool {
@@ -33,13 +26,12 @@ impl Cluster {
     }
 
     /// Creates the shards, and starts the client.
-    pub(super) async fn start_idle_shards(&self, client: Client) -> Result<Workload, String> {
+    pub(super) async fn start_idle_shards(&self, client: Client) -> Result<Workload<()>, String> {
         let (mut chance, mut heads) = (Rng::with_seed(self.outcome.seed), [0; SHARDS]);
         for shard in 0..SHARDS {
             append(&client, shard, 0).await?;
         }
-        let ((running, stop), mut task) = (oneshot::channel(), JoinSet::new());
-        task.spawn(async move {
+        Ok(Workload::spawn("idle shards", |running| async move {
             while !running.is_closed() {
                 let [written, read] = [(); 2].map(|()| chance.usize(..SHARDS));
                 heads[written] += 1;
@@ -51,18 +43,7 @@ impl Cluster {
                 check(&client, shard, head).await?;
             }
             Ok(())
-        });
-        Ok(Workload { stop, task })
-    }
-}
-
-impl Workload {
-    /// Stops writing, and checks every head. The cluster must be healthy.
-    pub(super) async fn finish(mut self) -> Result<(), String> {
-        drop(self.stop);
-        let ended = timeout(2 * PATIENCE, self.task.join_next()).await;
-        let ended = ended.map_err(|_| "idle shards: a request keeps failing")?.expect("there is a task");
-        ended.expect("the client does not panic").map_err(|why| format!("idle shards: {why}"))
+        }))
     }
 }
 

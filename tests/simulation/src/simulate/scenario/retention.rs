@@ -11,11 +11,10 @@ use headwater_harness::history::UNRECORDED;
 use headwater_harness::load::is_retryable;
 use headwater_harness::snapshot::Snapshot;
 use headwater_protocol::CommitMode;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::info;
 
+use super::workload::Workload;
 use super::{Cluster, PATIENCE, Plan};
 use crate::kernel;
 
@@ -41,39 +40,22 @@ impl Cluster {
     }
 }
 
-/// The running client.
-pub(super) struct Workload {
-    stop: oneshot::Receiver<()>,
-    task: JoinSet<Result<Model, String>>,
-}
-
-impl Workload {
-    pub(super) fn start(client: Client) -> Workload {
-        let ((running, stop), mut task) = (oneshot::channel(), JoinSet::new());
-        task.spawn(async move {
-            let (mut model, mut commits) = (Model::default(), 0);
-            while !running.is_closed() || commits < COMMITS_MIN {
-                model.append(&client).await?;
-                commits += 1;
-                sleep(PACE).await;
-                model.check(&client).await?;
-                model.change_policies(&client).await?;
-                if !running.is_closed() {
-                    model.removed_during_faults = model.shards.values().map(|shard| shard.lo).sum();
-                }
+/// At its end, it waits until retention has nothing left to remove.
+pub(super) fn start(client: Client) -> Workload<Model> {
+    Workload::spawn("retention", |running| async move {
+        let (mut model, mut commits) = (Model::default(), 0);
+        while !running.is_closed() || commits < COMMITS_MIN {
+            model.append(&client).await?;
+            commits += 1;
+            sleep(PACE).await;
+            model.check(&client).await?;
+            model.change_policies(&client).await?;
+            if !running.is_closed() {
+                model.removed_during_faults = model.shards.values().map(|shard| shard.lo).sum();
             }
-            model.await_limits(&client).await.map(|()| model)
-        });
-        Workload { stop, task }
-    }
-
-    /// Stops writing, and waits until retention has nothing left to remove. The cluster must be healthy.
-    pub(super) async fn finish(mut self) -> Result<Model, String> {
-        drop(self.stop);
-        let ended = timeout(2 * PATIENCE, self.task.join_next()).await;
-        let ended = ended.map_err(|_| "retention: a request keeps failing")?.expect("there is a task");
-        ended.expect("the client does not panic").map_err(|why| format!("retention: {why}"))
-    }
+        }
+        model.await_limits(&client).await.map(|()| model)
+    })
 }
 
 #[derive(Default)]
@@ -147,7 +129,9 @@ impl Model {
 
     /// Checks the policies and all bounds. Returns a shard that may still exceed its limits.
     async fn check(&mut self, client: &Client) -> Result<Option<String>, String> {
-        let policies = retry(|| client.retention(Consistency::Strong)).await?.policies;
+        let mut policies = retry(|| client.retention(Consistency::Strong)).await?.policies;
+        // Another client sets that one.
+        policies.retain(|policy| policy.tombstone_age_ms.is_none());
         if !policies.iter().eq(self.policies.values()) {
             return Err(format!(
                 "the policies are {policies:?}, but {:?} were acknowledged",

@@ -294,3 +294,64 @@ fn h7_a_feed_reads_only_the_files_between_its_first_and_last_evicted_entry() {
         .map(|()| Some(reader.read(reader.effort(), 1 << 20, &mut |_| Ok(())).ok()?.unwrap().changes.len()));
     assert_eq!(counts, [Some(0), Some(41), None]);
 }
+
+#[test]
+fn o1_small_windows_of_many_shards_have_every_change() {
+    for evicted in [0, 900, 2000] {
+        let (node, mut random, mut steps) = (Node::new(), fastrand::Rng::with_seed(1), Vec::new());
+        node.log.record(Lsn::new(1), None).start_format(4);
+        let mut append = |number: usize| {
+            let shard = name(&format!("0{}", random.u16(..800)));
+            let seqno = node.log.bounds(shard.as_str()).map_or(Seqno::ZERO, |now| now.head.next().unwrap());
+            steps.push(Step::adding(StepKind::Append, shard, seqno, "x".into()));
+            node.apply(&steps, number..number + 1);
+        };
+        (0..2500).for_each(&mut append);
+        (300..evicted).step_by(300).for_each(|end| _ = node.worker.evict_to(lsn(end)).unwrap());
+        let (mut reader, mut found) = (reader(&node.log, Cursor::default()), Vec::new());
+        for number in 2500..2600 {
+            found.extend(reader.read(reader.effort(), 6000, &mut |_| Ok(())).unwrap());
+            append(number);
+            if number % 30 == 0 {
+                node.worker.evict_to(lsn((number - 2500) * 25)).unwrap();
+                node.evict_heads();
+            }
+        }
+        found.extend(windows(&mut reader, 6000, drop));
+        assert!(flatten(&found).0.iter().map(FeedChange::lsn).eq((0..2600).map(lsn)), "{evicted}");
+    }
+}
+
+#[test]
+fn o1_a_read_does_not_overtake_a_commit_whose_note_it_has_taken() {
+    let (log, append) = (Arc::new(ShardLog::new()), |shard| {
+        Step::adding(StepKind::Append, name(shard), Seqno::ZERO, "x".into())
+    });
+    log.record(Lsn::new(8), None).start_meta();
+    let ((start, started), (note, noted)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+    // The reader starts the commit as it takes the note of `a`. The commit then pauses after its note of `b`.
+    let first = log
+        .watch_prefix_within("a", move |bytes| bytes > 0 || start.send(()).is_ok() && noted.recv().is_ok());
+    let _last = log.watch_prefix_within("c", move |bytes| {
+        if bytes > 0 && note.send(()).is_ok() {
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+        true
+    });
+    let mut reader = Reader::new(
+        log.clone(),
+        vec!["a".into(), "b".into()],
+        vec![first, log.watch_prefix("b")],
+        Cursor::default(),
+    );
+    windows(&mut reader, 9999, drop);
+    log.record(lsn(1), Some(1)).commit(vec![append("a")]).unwrap();
+    let applier = std::thread::spawn(move || {
+        started.recv().unwrap();
+        log.record(lsn(2), Some(1)).commit(vec![append("b"), append("c")]).unwrap();
+    });
+    let mut found = windows(&mut reader, 9999, drop);
+    applier.join().unwrap();
+    found.extend(windows(&mut reader, 9999, drop));
+    assert_eq!(Vec::from_iter(flatten(&found).0.iter().map(FeedChange::lsn)), [1, 2].map(lsn));
+}

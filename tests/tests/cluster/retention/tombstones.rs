@@ -1,0 +1,202 @@
+//! T6 and T7: tombstones expire, and their names can be reused.
+
+use headwater_client::{ChangeKind, Outcome, PrefixCursor, PrefixEvent, PrefixWatch, SnapshotReader};
+use headwater_embedded::Replica;
+use headwater_protocol::Lsn;
+use tokio::time::timeout;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{IsolationLevel, NoTls};
+
+use super::*;
+use crate::feed::{STATE_ONLY, next, on, read};
+
+fn expiring(prefix: &str) -> RetentionPolicy {
+    policy(prefix).with_tombstone_age(Duration::from_millis(1))
+}
+
+async fn is_known(client: &Client, shard: &str) -> bool {
+    client.bounds(&[name(shard)], Strong).await.unwrap().shards[0].is_some()
+}
+
+async fn expired(client: &Client, shard: &str) {
+    eventually("the tombstone expires", async || (!is_known(client, shard).await).then_some(())).await;
+}
+
+async fn write(client: &Client, shard: &str, data: &'static str, count: usize) -> Lsn {
+    committed(client, (0..count).fold(Commit::new(), |commit, _| commit.append(&name(shard), data))).await
+}
+
+async fn reuse(client: &Client, shard: &str, count: usize) {
+    client.delete(&name(shard)).await.unwrap();
+    expired(client, shard).await;
+    write(client, shard, "new", count).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
+    let mut cluster = Cluster::start_of_equals(&[TINY[0], OFTEN], &["tcp"]).await;
+    let client = client(&cluster).await;
+    let churn = async |round: u32| {
+        let shards = (0..20).map(|number| name(&format!("s/{round}/{number}")));
+        client
+            .commit(&shards.fold(Commit::new(), |commit, shard| commit.append(&shard, "x").delete(&shard)))
+            .await
+    };
+    let mut round = 0;
+    while cluster.rw.report().await.memory.is_some_and(|memory| memory.used_bytes + 3000 < memory.quota_bytes)
+    {
+        _ = churn(round).await.unwrap();
+        round += 1;
+    }
+    let append = async || client.append(&name("later"), vec![0; 5000].into()).await;
+    assert!(append().await.unwrap_err().to_string().contains("--tombstone-age"));
+    let policies =
+        [expiring("s/"), policy("s/0/"), policy("s/1/").with_tombstone_age(Duration::from_secs(3600))];
+    for policy in policies.iter().rev() {
+        set(&client, policy.clone()).await;
+    }
+    assert_eq!(client.retention(Strong).await.unwrap().policies, policies);
+    pass(&cluster.rw).await;
+    append().await.unwrap();
+    cluster.crash_rw().await;
+    for node in cluster.nodes() {
+        let client = on(node).await;
+        assert_eq!(
+            join_all(["s/0/0", "s/1/0", "s/2/0"].map(|shard| is_known(&client, shard))).await,
+            [true, true, false]
+        );
+        assert!(node.report().await.memory.unwrap().used_bytes < 20_000);
+    }
+    assert!(churn(0).await.is_err() && churn(2).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
+    let flags = [("evict-above", "100KiB"), ("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "0"), OFTEN];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
+    let client = client(&cluster).await;
+    let replica = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
+    for seqno in 0..150 {
+        let old = SHARDS
+            .iter()
+            .chain(&["gone"])
+            .fold(Commit::new(), |commit, shard| commit.append(&name(shard), "old"));
+        // This keeps compaction from dropping the others.
+        committed(&client, old.append(&name("kept"), data("kept", seqno))).await;
+    }
+    cluster.all_persisted().await;
+    cluster.ros[1].kill();
+    set(&client, expiring("")).await;
+    for shard in SHARDS.iter().chain(&["gone"]) {
+        client.delete(&name(shard)).await.unwrap();
+        expired(&client, shard).await;
+    }
+    let (segment, mut end) = (crate::erase::segments(&cluster.rw).pop().unwrap(), 0);
+    eventually("the absent RO's log is deleted", async || {
+        fill(&cluster, end..end + 4).await;
+        end += 4;
+        (end > 100 && !segment.exists()).then_some(())
+    })
+    .await;
+    assert_entries("a", &replica.scan(&name("a"), seqno(0), 100, Strong).await.unwrap().entries, 0..100);
+    cluster.crash_rw().await;
+    cluster.ros[1].start().await;
+    for node in cluster.nodes() {
+        assert!(!is_known(&on(node).await, "gone").await);
+        assert_serves(node, 0..end).await;
+        let changes = read(&on(node).await, "", FeedStart::Beginning).await;
+        assert!(changes.iter().all(|(change, _)| change.data != "old" && change.kind == ChangeKind::Append));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
+    let cluster = Cluster::start(&[OFTEN, ("pg-listen", "127.0.0.1:0")], &[]).await;
+    let (client, mut ro) = (client(&cluster).await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
+    set(&client, policy("orders/")).await;
+    set(&client, expiring("")).await;
+    write(&client, "jobs/1", "old", 1).await;
+    let before = write(&client, "s/1", "old", 3).await;
+    let (export, _) = SnapshotReader::open(&client, "s/").await.unwrap();
+    let url = format!("postgres://me@{}/any", cluster.rw.status().await.doors.pg.unwrap());
+    let (mut sql, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let snapshot =
+        sql.build_transaction().isolation_level(IsolationLevel::RepeatableRead).start().await.unwrap();
+    let select = |filter| format!("SELECT data FROM consensus WHERE shard {filter}");
+    assert_eq!(snapshot.query(&select("= 's/1'"), &[]).await.unwrap().len(), 3);
+    client.delete(&name("jobs/1")).await.unwrap();
+    reuse(&client, "s/1", 3).await;
+
+    for filter in ["= 's/1'", "= 'jobs/1'", "LIKE 'jobs/%'"] {
+        let error = snapshot.batch_execute(&format!("SAVEPOINT s; {}", select(filter))).await.unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE), "{filter}: {error:?}");
+        snapshot.batch_execute("ROLLBACK TO s").await.unwrap();
+    }
+    snapshot.query(&select("LIKE 'orders/%'"), &[]).await.unwrap();
+    assert_eq!(export.scan(&name("s/1"), seqno(0), seqno(2)).await.unwrap(), []);
+    assert!(!export.reopen(&client, "s/").await.unwrap().0.continues(&export));
+    for (prefix, is_affected) in [("jobs/", true), ("orders/", false)] {
+        let outcome = client.commit(&Commit::new().if_prefix_unchanged(prefix, before)).await.unwrap();
+        assert_eq!(matches!(outcome, Outcome::Conflict { .. }), is_affected, "{prefix}");
+        let batch = next(&mut on(&ro).await.feed(prefix, FeedStart::AfterLsn(before), Strong)).await;
+        assert_eq!(
+            batch.is_err_and(|error| error.to_string().contains("tombstones have expired")),
+            is_affected
+        );
+    }
+    // The WAL has the deletion, and a feed that has passed it has missed nothing.
+    let (deletion, position) =
+        read(&on(&cluster.rw).await, "jobs/", FeedStart::AfterLsn(before)).await.remove(0);
+    assert_eq!(deletion.kind, ChangeKind::Delete);
+    assert_eq!(read(&on(&ro).await, "jobs/", FeedStart::After(position)).await, []);
+}
+
+/// The next entry or deletion.
+async fn event(watch: &mut PrefixWatch) -> String {
+    loop {
+        match timeout(PATIENCE, watch.next()).await.unwrap().unwrap() {
+            Ok(PrefixEvent::Entry { shard, entry }) => {
+                return format!("{shard} {} {}", entry.seqno, entry.data.escape_ascii());
+            }
+            Ok(PrefixEvent::Deleted { shard, .. }) => return format!("{shard} deleted"),
+            Ok(_) => {}
+            Err(error) => return error.to_string(),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t7_a_prefix_watch_follows_a_reused_name_if_it_has_seen_the_deletion() {
+    let cluster = Cluster::start(&[OFTEN], &[]).await;
+    let client = client(&cluster).await;
+    let (mut watch, mut cursors) = (client.watch_prefix(PrefixCursor::new("s/")), Vec::new());
+    for shard in ["s/1", "s/2"] {
+        write(&client, shard, "old", 1).await;
+        assert_eq!(event(&mut watch).await, format!("{shard} 0 old"));
+        cursors.push(watch.cursor().clone());
+        client.delete(&name(shard)).await.unwrap();
+        assert_eq!(event(&mut watch).await, format!("{shard} deleted"));
+    }
+    set(&client, expiring("s/")).await;
+    expired(&client, "s/2").await;
+    write(&client, "s/1", "new", 1).await;
+    let mut resumed = client.watch_prefix(watch.cursor().clone());
+    assert_eq!([event(&mut watch).await, event(&mut resumed).await], ["s/1 0 new"; 2]);
+    assert_eq!(resumed.cursor().next_seqno(&name("s/2")), None);
+    for cursor in cursors {
+        let error = event(&mut client.watch_prefix(cursor)).await;
+        assert!(error.contains("history"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstone_ages_and_erasing_need_log_format_4() {
+    let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
+    let client = client(&cluster).await;
+    for error in [client.set_retention(&expiring("s/")).await.unwrap_err(), client.erase().await.unwrap_err()]
+    {
+        assert!(error.to_string().contains("log format 4"), "{error}");
+    }
+}
