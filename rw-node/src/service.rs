@@ -202,8 +202,10 @@ impl Rw {
         report.expired_deletion = self.committer.log.expired("").deletion.get().map(|meta| meta.lsn);
         report.log_format = Some(self.committer.log.format());
         report.erasure = self.storage.erasure(Some(self.wal.dir()));
-        if let Some((erasure, archiver)) = report.erasure.as_mut().zip(self.archive.as_ref()) {
-            erasure.archive_pending = !archiver.is_prunable(erasure.lsn);
+        if let Some(erasure) = &mut report.erasure {
+            erasure.archive_pending =
+                self.archive.as_ref().is_some_and(|archiver| !archiver.is_prunable(erasure.lsn));
+            erasure.error = self.committer.advance_error.lock().clone().filter(|_| erasure.log_pending);
         }
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());

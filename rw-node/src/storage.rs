@@ -22,12 +22,12 @@ const PADDING_BYTES_MAX: u64 = 256 << 10;
 
 /// Logs records whenever the checkpointer needs them to free disk space (W12) or to erase (X3). Runs until it is dropped.
 pub(crate) async fn advance_log(rw: &Arc<Rw>) {
-    let mut is_failing = false;
     loop {
         rw.wal.dir().needs_record().await;
         // After a failure, the checkpointer asks again.
-        let result = advance(rw).await;
-        if let (false, Err(error)) = (std::mem::replace(&mut is_failing, result.is_err()), result) {
+        let error = advance(rw).await.err().map(|error| error.to_string());
+        let previous = std::mem::replace(&mut *rw.committer.advance_error.lock(), error.clone());
+        if let (None, Some(error)) = (previous, error) {
             warn!(%error, "cannot advance the log to delete its start; retrying");
         }
     }

@@ -50,7 +50,8 @@ impl DataDir {
                 found.completed = lsn;
             }
             found.copies =
-                [quarantines(self.path())?, files_with(self.path(), &[DAMAGED, "partial"])?].concat();
+                [quarantines(self.path())?, files_with(self.path(), &[DAMAGED, "partial", "repair"])?]
+                    .concat();
             found.copies.truncate(COPIES_MAX);
         }
         *self.space.erasure.lock() = found;

@@ -64,8 +64,13 @@ impl PrunePlan {
         }
     }
 
-    /// Adds the files `OBJECT#N` below `root` that precede `base`.
-    fn add_partial_uploads(&mut self, root: &FilePath, base: &LastRecord) -> io::Result<()> {
+    /// Adds the files `OBJECT#N` below `root` that precede `base`, or whose layers are `superseded`.
+    fn add_partial_uploads(
+        &mut self,
+        root: &FilePath,
+        base: &LastRecord,
+        superseded: &[ArchivedLayer],
+    ) -> io::Result<()> {
         for dir in fs::read_dir(root)? {
             let dir = dir?;
             let Some(EpochDir { epoch, .. }) = dir.file_name().to_str().and_then(EpochDir::parse) else {
@@ -88,7 +93,8 @@ impl PrunePlan {
                     Some(ObjectName::Log { from, .. } | ObjectName::Checkpoint { from, .. }) => {
                         from < base.lsn
                     }
-                    Some(ObjectName::History) | None => false,
+                    Some(ObjectName::History) => false,
+                    None => superseded.iter().any(|layer| Some(layer.name) == LayerName::parse(object)),
                 });
                 // A running upload may complete meanwhile.
                 if is_older && let Ok(metadata) = file.metadata() {
@@ -190,7 +196,7 @@ impl Archive {
                 plan.paths.push(self.layer_path(layer));
             }
             if let Some(root) = &self.directory {
-                plan.add_partial_uploads(root, &base).map_err(FileError::of("list", root))?;
+                plan.add_partial_uploads(root, &base, &superseded).map_err(FileError::of("list", root))?;
             }
             return Ok(plan);
         }

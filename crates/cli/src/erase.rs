@@ -65,6 +65,7 @@ impl Part {
         let (history, is_last) =
             (report.history.as_ref(), erasure.history_files == 0 && !erasure.log_pending);
         let errors = [
+            erasure.error.as_deref(),
             history.and_then(|history| history.error.as_deref().or(history.offload_error.as_deref())),
             history
                 .filter(|history| is_last && history.corrupt_files > 0)
@@ -95,6 +96,16 @@ fn parts(reports: &[(String, Result<NodeReport, ClientError>)], lsn: Lsn) -> BTr
     let mut parts =
         BTreeMap::from_iter(reports.iter().map(|(node, report)| (node.clone(), Part::of(report, lsn))));
     let present = || reports.iter().flat_map(|(_, report)| report);
+    // The ROs wait for the RW's records, and for its uploads.
+    let is_rw = |report: &NodeReport| report.role == Role::Rw;
+    let mut rws = reports.iter().filter(|(_, report)| report.as_ref().is_ok_and(is_rw));
+    if rws.all(|(node, _)| matches!(parts[node], Part::Blocked(_))) {
+        for part in parts.values_mut() {
+            if let Part::Working(left) = part {
+                *part = Part::Blocked(format!("it has not finished {left}, and the RW makes no progress"));
+            }
+        }
+    }
     let members = present().map(|report| &report.members).max_by_key(|members| members.version());
     for member in members.iter().flat_map(|members| &members.nodes) {
         if present().all(|report| report.node != member.node) {

@@ -228,7 +228,10 @@ impl History {
 
     /// The number of log bytes between two positions, excluding the gaps between epochs.
     pub fn bytes_between(&self, from: Lsn, to: Lsn) -> u64 {
-        self.parts_before(to).map(|(start, end)| end.since(start.max(from))).sum()
+        self.parts_before(to)
+            .take_while(|(_, end)| *end > from)
+            .map(|(start, end)| end.since(start.max(from)))
+            .sum()
     }
 
     /// The position `bytes` log bytes before `to`, or the log's start if the log is shorter.
@@ -245,7 +248,10 @@ impl History {
 
     /// Where each epoch's log begins, and where it ends or `to` is, the newest first.
     fn parts_before(&self, to: Lsn) -> impl Iterator<Item = (Lsn, Lsn)> {
-        self.0.iter().rev().map(move |e| (e.start, self.end_of_epoch_at(e.start).unwrap_or(to).min(to)))
+        self.0
+            .iter()
+            .rev()
+            .scan(to, move |end, e| Some((e.start, std::mem::replace(end, e.previous_end).min(to))))
     }
 }
 

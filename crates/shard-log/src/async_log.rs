@@ -187,6 +187,11 @@ impl PartialEq for WeakLog {
 pub struct FeedReader(Reader);
 
 impl FeedReader {
+    /// Reads the changes so far from the state, which can cause a gap.
+    pub fn avoid_wal(&mut self, _: View<'_, Whole>) {
+        self.0.avoid_wal();
+    }
+
     /// See [`Reader::read`].
     pub fn read(
         &mut self,

@@ -31,6 +31,8 @@ const SHORT_WAL_BYTES: u64 = 128 << 10;
 /// The WAL is the cheaper source from this many shards on, unless it has more than these bytes for each.
 const WAL_SHARDS_MIN: u64 = 1024;
 const WAL_BYTES_PER_SHARD: u64 = 16 << 10;
+/// A schedule takes no more memory than this, or than a window.
+const SCHEDULE_BYTES_MAX: u64 = 8 << 20;
 
 /// What a read takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +58,7 @@ pub struct Sorted {
     pub gap: Option<FeedGap>,
     /// The cursor after them.
     pub end: Cursor,
-    /// The memory of the changes and of their reader.
+    /// The memory of the changes.
     pub memory: u64,
 }
 
@@ -77,8 +79,10 @@ pub struct Reader {
     cursor: Cursor,
     schedule: Option<Schedule>,
     wal: Option<Arc<dyn WalSource>>,
-    /// X3: the WAL up to here may have entries that were erased before the feed started.
-    erased: Lsn,
+    /// It reads no earlier WAL: that was erased before the feed started (X3), or needs too much memory.
+    wal_start: Lsn,
+    /// If it started at the beginning, the removals up to here preceded it.
+    began: Lsn,
     /// Bounds on the LSNs of the entries that must come from layers, as the last read found them.
     cold: Option<RangeInclusive<Lsn>>,
     /// What the next read takes at least.
@@ -101,7 +105,8 @@ impl Reader {
         cursor: Cursor,
     ) -> Reader {
         Reader {
-            erased: log.erasure(),
+            wal_start: log.erasure(),
+            began: Lsn::ZERO,
             log,
             prefixes,
             watches,
@@ -168,6 +173,16 @@ impl Reader {
         }
     }
 
+    /// The memory that it keeps between reads.
+    pub fn memory(&self) -> u64 {
+        self.schedule.as_ref().map_or(0, |schedule| schedule.memory)
+    }
+
+    /// Reads the changes so far from the state, because a record of the WAL does not fit in memory.
+    pub(crate) fn avoid_wal(&mut self) {
+        self.wal_start = self.end();
+    }
+
     /// It waits for a change in progress.
     fn end(&self) -> Lsn {
         self.log.feed_end().unwrap_or_default()
@@ -193,7 +208,7 @@ impl Reader {
     fn wal_bytes(&self, end: Lsn) -> Option<u64> {
         self.wal
             .as_ref()
-            .filter(|_| self.cursor.lsn > Lsn::ZERO && self.cursor.lsn >= self.erased)?
+            .filter(|_| self.cursor.lsn > Lsn::ZERO && self.cursor.lsn >= self.wal_start)?
             .bytes_between(self.passed(), end)
     }
 
@@ -262,7 +277,7 @@ impl Reader {
             (Some(_), None) => self.schedule = None,
             (None, _) => {}
         }
-        let layers = layers.filter(|_| store.is_some());
+        let (layers, memory_max) = (layers.filter(|_| store.is_some()), memory_max.min(SCHEDULE_BYTES_MAX));
         let mut walk =
             Walk::new(&log, store, layers.as_ref().map(|cold| *cold.end()), end, window, memory_max);
         walk.has_wal = self.wal_bytes(end).is_some();
@@ -273,7 +288,7 @@ impl Reader {
             Some(schedule) => walk.visit_due(schedule)?,
             None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix)).map(|()| 0)?,
         };
-        self.prefixes.iter().for_each(|prefix| walk.check_expiry(prefix));
+        self.prefixes.iter().for_each(|prefix| walk.check_expiry(prefix, self.began));
         if walk.needs_wal {
             self.effort = Effort::Wal;
             return Ok(None);
@@ -301,11 +316,14 @@ impl Reader {
         if self.cursor == Cursor::default() && sorted.changes.is_empty() && sorted.gap.take().is_some() {
             sorted.end.accepted = self.end();
         }
+        if self.cursor == Cursor::default() {
+            self.began = sorted.end.accepted;
+        }
         let was_ordered = std::mem::replace(&mut self.cursor, sorted.end.clone()).lsn > Lsn::ZERO;
         let mut schedule = self.schedule.take().unwrap_or_else(Schedule::new);
         schedule.replace_first(visited, due, self.cursor.lsn, memory_max);
-        self.schedule = Some(schedule).filter(|schedule| was_ordered && schedule.end() > self.cursor.lsn);
-        sorted.memory += self.schedule.as_ref().map_or(0, |schedule| schedule.memory);
+        self.schedule = Some(schedule)
+            .filter(|schedule| was_ordered && (schedule.is_complete() || schedule.end() > self.cursor.lsn));
         sorted
     }
 

@@ -90,6 +90,8 @@ pub(crate) struct Committer {
     /// Set when requests must stop waiting for ROs, because the role is ending.
     waits_aborted: Stop,
     pub(crate) wal: Arc<Wal>,
+    /// Why the last record that the checkpointer requested did not commit.
+    pub(crate) advance_error: Mutex<Option<String>>,
     pub(crate) recent: Arc<RecentLog>,
     visible: Position,
     pub(crate) stages: Stages,
@@ -128,6 +130,7 @@ impl Committer {
             applied,
             quorum_lease,
             waits_aborted,
+            advance_error: Mutex::default(),
             recent: RecentLog::of_rw(&wal),
             wal,
             visible,

@@ -86,7 +86,8 @@ async fn x1_every_node_erases_and_the_command_names_the_remaining_copies() {
     assert!(matches!(feed, Err(FeedError::Gap(_))), "{feed:?}");
 
     fs::remove_dir(quarantine).unwrap();
-    cluster.crash_rw().await;
+    cluster.rw.kill();
+    cluster.rw.start().await;
     cluster.ros[1].start().await;
     cluster.all_attached().await;
     assert_eq!(headwater(&cluster.rw, &["erase", "--wait"], 0).await["lsn"], report["lsn"]);

@@ -51,6 +51,7 @@ async fn policies_are_set_listed_and_removed() {
             "a --max-age 1min --max-entries 2_000 --max-bytes 1GiB",
             "a keeps at most 2,000 entries and 1.0 GiB and 1 minute of history",
         ),
+        ("t --tombstone-age 1d", "t keeps all entries, and its tombstone for 1 day"),
         ("b --max-age 1h30m", "b keeps at most 1 hour 30 minutes of history"),
         ("a\n\x1b --keep-all", r"$'a\n\x1b' keeps all entries"),
     ] {
@@ -59,10 +60,14 @@ async fn policies_are_set_listed_and_removed() {
         }
         assert_has(&text(rw, "list"), &effect.replace(" keeps", ""));
     }
-    let a = json!({ "prefix": "a", "max_entries": 2000, "max_bytes": 1 << 30, "max_age_ms": 60_000 });
+    let a = json!({
+        "prefix": "a", "max_entries": 2000, "max_bytes": 1 << 30, "max_age_ms": 60_000, "tombstone_age_ms": null,
+    });
     assert_eq!(cli(rw, "retention list").await.1["policies"][1], a);
-    let set =
-        json!({ "prefix": "ab", "max_entries": null, "max_bytes": 7, "max_age_ms": null, "changed": true });
+    let set = json!({
+        "prefix": "ab", "max_entries": null, "max_bytes": 7, "max_age_ms": null, "tombstone_age_ms": null,
+        "changed": true,
+    });
     assert_eq!(cli(rw, "retention set ab --max-bytes 7").await, (0, set));
 
     assert_eq!(

@@ -110,7 +110,9 @@ impl Worker {
         let (began, applied) = (Instant::now(), self.applied());
         let Survey { layers, mut usages, mut fragments, skipped, has_more } = self.survey()?;
         let took = began.elapsed();
-        if let count @ 1.. = self.erase(&layers, &usages, applied)? {
+        // After a failure, the other rewrites may free the space for it.
+        let erased = self.erase(&layers, &usages, applied);
+        if let Ok(count @ 1..) = erased {
             return Ok((count, took));
         }
         let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
@@ -156,7 +158,7 @@ impl Worker {
             .filter(|(_, usage)| usage.is_none())
             .for_each(|(layer, _)| *layer = None);
         let clustered = self.cluster(&layers, &usages, &fragments, RETRY.max(survey_pause(took)))?;
-        let error = skipped.filter(|error| error.source.kind() != UNAVAILABLE);
+        let error = erased.err().or(skipped.filter(|error| error.source.kind() != UNAVAILABLE));
         error.map_or(Ok((count + clustered, took)), Err)
     }
 
@@ -323,6 +325,9 @@ impl Worker {
             }
             let run = cursor.run();
             let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
+            if seqnos.start < lowest {
+                self.check_erased(layer, &run.shard);
+            }
             let count = seqnos.end - seqnos.start;
             let (bytes, live) = (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest));
             let live = bytes * live.min(count) / count;

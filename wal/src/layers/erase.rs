@@ -50,6 +50,14 @@ impl Worker {
         Ok(true)
     }
 
+    /// Call it for a name that has removed entries in `layer`. It finds a layer from a replay again after a restart or a transfer.
+    pub(super) fn check_erased(&self, layer: &Layer, shard: &[u8]) {
+        let (lsn, shard) = (self.log.erasure(), str::from_utf8(shard).unwrap_or_default());
+        if layer.name.from < lsn && self.log.removal(shard).is_some_and(|removal| removal.meta.lsn() <= lsn) {
+            layer.erased_to.store(0, Relaxed);
+        }
+    }
+
     /// Whether [`Worker::erase`] has work.
     pub(super) fn is_erasing(&self) -> bool {
         let lsn = self.log.erasure();
@@ -72,7 +80,10 @@ impl Worker {
             return Ok(0);
         }
         let mut has_archive = true;
-        for index in (0..layers.len()).filter(|index| layers[*index].precedes_erasure(lsn)) {
+        let mut due = Vec::from_iter((0..layers.len()).filter(|index| layers[*index].precedes_erasure(lsn)));
+        // On a nearly full disk, the first ones free space for the others.
+        due.sort_by_key(|index| usages[*index].map(|usage| usage.live));
+        for index in due {
             let (layer, Some(usage)) = (&layers[index], usages[index]) else { continue };
             has_archive = has_archive && (!layer.is_offloaded() || self.wait_for_room());
             if layer.is_offloaded() && !has_archive {
@@ -111,9 +122,12 @@ impl Worker {
         {
             return Ok(false);
         }
-        self.store
-            .publish(&link.0, LayerName::new(layer.name.range(), lsn, layer.name.checksum))
-            .map(|()| true)
+        let name = LayerName::new(layer.name.range(), lsn, layer.name.checksum);
+        self.store.publish(&link.0, name)?;
+        for renamed in self.store.layers().iter().filter(|other| other.name == name) {
+            *renamed.verified.lock() = *layer.verified.lock();
+        }
+        Ok(true)
     }
 
     /// Writes layers up to `end`, and evicts nothing.

@@ -39,6 +39,7 @@ struct Scan<'a> {
     sources: &'a Sources,
     ring: Option<RingMemory>,
     cursor: Cursor,
+    may_block: bool,
     /// A copy from the ring buffer.
     copy: Vec<u64>,
     /// Flushed log from `chunk_start` on.
@@ -59,7 +60,8 @@ pub(super) fn run(
         return Ok(());
     }
     let (copy, chunk, chunk_start) = Default::default();
-    let mut scan = Scan { recent, sources, ring: sources.ring(), cursor, copy, chunk, chunk_start };
+    let mut scan =
+        Scan { recent, sources, ring: sources.ring(), cursor, may_block, copy, chunk, chunk_start };
     let ring_start = sources.ring_start.max(sources.history.back(end, sources.ring_bytes));
     while records.passed() < records.end() && records.passed().since(start) < SCANNED_BYTES_MAX {
         let at = scan.cursor.next_start();
@@ -88,7 +90,7 @@ impl Scan<'_> {
         ((self.copy.capacity() + self.chunk.capacity()) * WORD_BYTES) as u64
     }
 
-    /// Passes the next record, and returns its header. `None` if `records` has no room for it.
+    /// Passes the next record, and returns its header. `None` if `records` has no room for it, or it would take too long.
     fn step(&mut self, records: &mut Records<'_, '_>, from_disk: bool) -> Result<Option<Header>, Failure> {
         let (start, end) = (self.cursor.next_start(), records.end());
         let words = self.words(start, HEADER_BYTES as u64, end, from_disk)?;
@@ -99,7 +101,7 @@ impl Scan<'_> {
             return Ok(Some(header));
         }
         let bytes = (body_words(header.body_bytes) * WORD_BYTES) as u64;
-        if !records.has_room(bytes) {
+        if !records.has_room(bytes) || (bytes > CHUNK_BYTES && !self.may_block) {
             return Ok(None);
         }
         if bytes > CHUNK_BYTES {

@@ -35,8 +35,8 @@ impl Archiver {
             inventory.layers.iter().cloned().partition(|layer| layer.name.horizon < lsn);
         let end = earlier.iter().map(|layer| layer.name.to).max().unwrap_or_default();
         if let Ok(horizon) = coverage::horizon(&later, end) {
-            let needed = horizon.max(lsn.advance(8));
             let mut health = self.health.lock();
+            let needed = horizon.max(lsn.advance(8)).max(health.late_horizon);
             if health.base < needed {
                 self.wal.dir().request_checkpoint(needed);
             } else if self.archived() >= health.consistent_at.max(needed)

@@ -35,6 +35,8 @@ pub(super) struct Health {
     pub(super) verified: Option<(Lsn, bool)>,
     /// The last erasure record whose entries a prune can delete (X4).
     pub(super) prunable: Lsn,
+    /// The last horizon that a checkpoint needed beyond its consistency point. A prune skips such a checkpoint.
+    pub(super) late_horizon: Lsn,
     /// The number and size of the archive's layers.
     pub(super) layers: (u64, u64),
     /// Each task's error and its [cause](ArchiveError::cause).

@@ -104,6 +104,7 @@ impl Archiver {
         // H3: layers that were compacted after the checkpoint need more log.
         if horizon > checkpoint.whole {
             self.health.lock().consistent_at = horizon;
+            self.health.lock().late_horizon = horizon;
             // Cannot fail, because `self` owns the sender.
             let _ = self.archived.subscribe().wait_for(|archived| *archived >= horizon).await;
         }

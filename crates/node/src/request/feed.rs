@@ -108,6 +108,7 @@ struct Feed<S> {
     account: Account,
     next_window: BoxFuture<'static, io::Result<(FeedReader, Option<Unsent>)>>,
     unsent: Option<Unsent>,
+    reader_charge: BufferCharge,
     /// The position after the last batch sent to the client.
     delivered: Cursor,
     /// The feed has caught up once it has passed this LSN.
@@ -130,6 +131,7 @@ impl<S: FeedSource> Feed<S> {
                 error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
             })?;
             self.role.verify()?;
+            self.reader_charge.set(reader.memory());
             let reads_ahead = reader.effort() == Effort::Disk
                 && self.account.feeds().offer(self.account.room()) >= WINDOW_BYTES_MAX;
             let growth = self.growth.clone();
@@ -215,7 +217,14 @@ async fn read(
             Attempt::Needs(bytes) => bytes,
         };
         charge = account.charge();
-        Box::pin(charge.wait_for(bytes)).await.map_err(io::Error::other)?;
+        match Box::pin(charge.wait_for(bytes)).await {
+            // The record may be of another prefix.
+            Err(error) if reader.effort() == Effort::Wal => {
+                tracing::warn!(%error, "cannot read the WAL for a feed; it uses the current state");
+                reader.avoid_wal(log.view(Whole).await);
+            }
+            waited => waited.map_err(io::Error::other)?,
+        }
         pace().await;
     }
 }
@@ -307,8 +316,17 @@ pub fn stream_feed(
         let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
         let next_window = read(reader, log, account.clone(), None).boxed();
         let growth = role.source.wal().map(|wal| wal.growth());
-        let feed =
-            Feed { role, account, next_window, unsent: None, delivered, goal, has_caught_up: false, growth };
+        let feed = Feed {
+            reader_charge: account.charge(),
+            role,
+            account,
+            next_window,
+            unsent: None,
+            delivered,
+            goal,
+            has_caught_up: false,
+            growth,
+        };
         Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))
     };
     stream::once(Box::pin(open)).try_flatten().map(|reply| reply.unwrap_or_else(Reply::Error)).boxed()

@@ -39,6 +39,8 @@ struct States {
     listing: Option<String>,
     /// No deletion up to this LSN remains to be sent.
     sent: Option<Lsn>,
+    /// The checkpoints loaded by the last reply. Their notes are not in the order of their LSNs.
+    loads: u64,
 }
 
 impl States {
@@ -68,9 +70,10 @@ impl States {
     /// T7. The client then starts again, and compares the whole prefix with what it has.
     fn has_missed_deletion(&mut self, now: Lsn) -> bool {
         let sent = *self.sent.get_or_insert(now);
+        let is_loaded = std::mem::replace(&mut self.loads, self.log.loads()) != self.loads;
         self.prefix.parts().iter().zip(&self.changes).any(|(part, changes)| {
             let deletion = self.log.expired(part).deletion.lsn();
-            deletion > sent && (self.listing.is_some() || deletion >= changes.first_lsn())
+            deletion > sent && (self.listing.is_some() || is_loaded || deletion >= changes.first_lsn())
         })
     }
 
@@ -168,6 +171,7 @@ pub fn stream_changes(
         with_meta,
         listing: Some(String::new()),
         sent: None,
+        loads: 0,
     };
     stream::unfold(Some((states, position)), |state| async move {
         let (mut states, position) = state?;
@@ -196,6 +200,9 @@ pub fn stream_changes(
     })
     .boxed()
 }
+
+#[cfg(test)]
+mod expiry_tests;
 
 #[cfg(test)]
 mod tests {

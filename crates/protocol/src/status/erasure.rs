@@ -17,6 +17,8 @@ pub struct ErasureStatus {
     pub log_pending: bool,
     /// On the RW: whether the archive lacks something without which a prune keeps such entries.
     pub archive_pending: bool,
+    /// On the RW: why it cannot commit the records that let the nodes delete their log.
+    pub error: Option<String>,
     /// Some of the quarantined and corrupt files that may have such entries. The node does not erase them.
     pub copies: Vec<String>,
 }

@@ -155,10 +155,12 @@ impl<'a, 'm> Walk<'a, 'm> {
         self.check_gap(name, removal)
     }
 
-    /// Call it after the visits. An expired tombstone leaves no name to report (T7).
-    pub(super) fn check_expiry(&mut self, prefix: &str) {
+    /// Call it after the visits. An expired tombstone leaves no name to report (T7). Deletions up to `began` do not count.
+    pub(super) fn check_expiry(&mut self, prefix: &str, began: Lsn) {
         let (Expired { deletion, lsn }, after) = (self.log.expired(prefix), self.window.after());
-        if lsn > after.accepted && deletion.get().is_some_and(|deletion| after.precedes(deletion)) {
+        if lsn > after.accepted
+            && deletion.get().is_some_and(|deletion| deletion.lsn > began && after.precedes(deletion))
+        {
             self.needs_wal |= self.has_wal;
             if *after != Cursor::default() || lsn > self.end {
                 self.gap.get_or_insert_default();

@@ -55,6 +55,7 @@ impl ShardLog {
         self.unpack(name, hash, &mut map, &mut names);
         map.take_removal(hash, name.as_str());
         let removed = self.remove_shard(name, hash, &mut map, &mut names);
+        self.watches.note(name, Lsn::ZERO);
         drop((map, change, names));
         self.watches.wake(name);
         free(removed.len(), removed);

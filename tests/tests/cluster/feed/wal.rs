@@ -127,7 +127,7 @@ async fn o5_corrupt_log_is_a_gap_for_earlier_positions_only() {
 async fn o5_an_ro_without_a_disk_serves_its_ring_buffer() {
     let cluster = Cluster::start(&[], &[]).await;
     let (client, mut ro) = (client(&cluster).await, cluster.ro("ro", cluster.rw.address(), "tcp"));
-    ro.unset("data-dir").start().await;
+    ro.set("data-dir", "none").start().await;
     ro.attached().await;
     let start = AfterLsn(churn(&client, 0..1).await.1);
     let (expected, _) = churn(&client, 1..5).await;

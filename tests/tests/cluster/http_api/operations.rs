@@ -136,7 +136,9 @@ async fn producers_and_retention() {
         }
         http.call("POST /shards/a?producer=p&sequence=8", "other").await.error(400, "invalid-argument");
 
-        let policy = json!({ "prefix": "a", "max_entries": 1, "max_bytes": 500, "max_age_ms": 90_000 });
+        let policy = json!({
+            "prefix": "a", "max_entries": 1, "max_bytes": 500, "max_age_ms": 90_000, "tombstone_age_ms": 7,
+        });
         for changed in [true, false] {
             assert_eq!(
                 http.call("PUT /retention", policy.to_string()).await.ok(),

@@ -99,8 +99,10 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
     })
     .await;
     assert_entries("a", &replica.scan(&name("a"), seqno(0), 100, Strong).await.unwrap().entries, 0..100);
-    cluster.crash_rw().await;
+    cluster.rw.kill();
+    cluster.rw.start().await;
     cluster.ros[1].start().await;
+    cluster.all_attached().await;
     for node in cluster.nodes() {
         assert!(!is_known(&on(node).await, "gone").await);
         assert_serves(node, 0..end).await;

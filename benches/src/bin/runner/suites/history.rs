@@ -5,6 +5,7 @@ mod feed;
 mod files;
 mod idle;
 mod reads;
+mod replay;
 mod retention;
 mod shared;
 mod streams;
@@ -66,6 +67,9 @@ pub(crate) struct Args {
     /// Measure only this number of streams of five events of 200 bytes, most of which become idle
     #[arg(long, conflicts_with_all = ["streams", "shared_storage", "baseline", "seconds", "write_rate", "history_mib", "shards", "entry_bytes", "ro"])]
     idle: Option<NonZeroU64>,
+    /// Measure only the feed, on this number of streams of two events of 200 bytes, and on a tenth of them
+    #[arg(long, conflicts_with_all = ["idle", "streams", "shared_storage", "baseline", "seconds", "write_rate", "history_mib", "shards", "entry_bytes", "ro"])]
+    replay: Option<NonZeroU64>,
 }
 
 const FULL: &str = "full history";
@@ -139,6 +143,9 @@ const TARGETS: &[Target] = &[
 
 pub(crate) fn main(args: &Args) -> Result {
     machine::warn_if_in_memory(&temp_dir())?;
+    if let Some(streams) = args.replay {
+        return replay::main(args, streams);
+    }
     if let Some(streams) = args.idle {
         return idle::main(args, streams);
     }

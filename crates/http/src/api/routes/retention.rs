@@ -31,6 +31,7 @@ pub(super) struct Policy {
     max_age_ms: Option<u64>,
     /// How long to keep a deleted shard's tombstone. Its name then counts as never written.
     #[schemars(range(min = 1))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     tombstone_age_ms: Option<u64>,
 }
 

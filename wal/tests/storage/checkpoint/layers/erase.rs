@@ -52,6 +52,10 @@ fn x2_a_layer_from_a_replay_is_rewritten_and_one_without_removed_entries_only_re
     replaying.evict_to(lsn(19)).unwrap();
     delete_and_erase(&node.log);
     node.applied.store(lsn(21).get(), SeqCst);
+    assert!(node.store.layers()[1].precedes_erasure(lsn(21)));
+    let (path, node) = (checkpoint_of(&node, 22).path, Node::open(node.dir));
+    checkpoint::load(&path, &node.log).unwrap();
+    node.applied.store(lsn(21).get(), SeqCst);
     let before = inode(&node.store.layers()[0]);
     assert!(has_secret(&node));
     assert_eq!([(); 2].map(|()| node.worker.compact().unwrap().0), [2, 0]);

@@ -81,7 +81,7 @@ pub(super) fn main(args: &Args, streams: NonZeroU64) -> Result {
     report::print(&results, TABLES, TARGETS)
 }
 
-async fn until_quiet(node: &Node) {
+pub(super) async fn until_quiet(node: &Node) {
     let mut written = None;
     loop {
         let now = node.report().await.history.unwrap_or_default().written_bytes;
@@ -92,7 +92,7 @@ async fn until_quiet(node: &Node) {
     }
 }
 
-fn bytes_read(pid: u32) -> Result<u64> {
+pub(super) fn bytes_read(pid: u32) -> Result<u64> {
     proc_count(&format!("/proc/{pid}/io"), "rchar:")
 }
 
