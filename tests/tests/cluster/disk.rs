@@ -138,7 +138,10 @@ async fn an_ro_with_a_full_disk_resumes_without_a_hole_in_its_log() {
         other => panic!("{other:?}"),
     };
     let fill = async || {
-        write().await;
+        // The RO slows down within its headroom. A backlog could exceed the space that the ballast frees.
+        if cluster.ros[0].status().await.positions.received >= cluster.rw.status().await.positions.visible {
+            write().await;
+        }
         cluster.ros[0].log().contains("disk full; replication waits for space").then_some(())
     };
     eventually("the RO's disk is full", fill).await;
