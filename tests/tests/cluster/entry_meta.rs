@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::commits::support::{append, cli, client, command, committed, name, options, seqno};
-use crate::transfer::interleave::{Action, interleave};
+use crate::transfer::interleave::{Action, interleave_with_meta};
 
 type Metas = Vec<Option<EntryMeta>>;
 
@@ -231,7 +231,7 @@ async fn only_watches_that_opt_in_request_metadata() {
         assert!(!matches!(request, Request::WithMeta(_)), "{request:?}");
         Action::Forward
     };
-    timeout(PATIENCE, interleave(rw, plain_reads, check)).await.unwrap();
+    timeout(PATIENCE, interleave_with_meta(rw, plain_reads, check)).await.unwrap();
 
     let (client, node) = (reader(rw).await, Connection::open(rw, PATIENCE).await.unwrap());
     let watches = [client.watch_next_with_meta(shard).await, node.watch_with_meta(shard, seqno(2)).await];

@@ -27,6 +27,7 @@ scenarios! {
     quickstart: "docs/quickstart.md",
     backup: "docs/backup.md",
     deploy: "docs/deploy.md",
+    erase: "docs/erase.md",
     etcd: "docs/etcd.md",
     failover: "docs/life-of-a-failover.md",
     feed: "docs/feed.md",
@@ -132,6 +133,11 @@ async fn etcd(page: &mut Page) {
         serde_json::from_str(&page.terminal.succeed("etcdctl endpoint status -w json").await).unwrap();
     assert!(status[0]["Status"]["dbSize"].as_u64().unwrap() < 500_000, "{status}");
     page.terminal.succeed(put).await;
+}
+
+async fn erase(page: &mut Page) {
+    page.terminal.start(&["rw-node --data-dir ./data"]).await;
+    page.terminal.succeed("headwater append customers/42 one").await;
 }
 
 async fn feed(page: &mut Page) {

@@ -85,6 +85,16 @@ pub(crate) async fn interleave<T>(
     client: impl AsyncFnOnce(&str) -> T,
     mut before: impl AsyncFnMut(Request) -> Action,
 ) -> T {
+    let plain = |request| if let Request::WithMeta(plain) = request { *plain } else { request };
+    interleave_with_meta(node, client, async |request| before(plain(request)).await).await
+}
+
+/// Like [`interleave`], but `before` also sees whether metadata is requested.
+pub(crate) async fn interleave_with_meta<T>(
+    node: &str,
+    client: impl AsyncFnOnce(&str) -> T,
+    mut before: impl AsyncFnMut(Request) -> Action,
+) -> T {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let ((held, mut requests), mut connections) = (mpsc::unbounded_channel(), JoinSet::new());
