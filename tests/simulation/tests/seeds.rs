@@ -133,7 +133,7 @@ fn idle_shards_keep_their_heads_through_faults() {
 
 #[test]
 fn names_are_reused_and_entries_erased_through_faults() {
-    let (is_right, said) = simulate(&["--seed", "8004", "--turns", "3", "--accidents", "0"]);
+    let (is_right, said) = simulate(&["--seed", "8005", "--turns", "3", "--accidents", "0"]);
     assert!(is_right, "{said}");
     let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
     assert!(outcome["reused_names"].as_u64() > Some(3), "{said}");

@@ -123,14 +123,19 @@ impl<'a, 'm> Walk<'a, 'm> {
     fn visit(&mut self, name: &ShardName) -> io::Result<()> {
         let (log, mut from) = (self.log, 0);
         // O3: the removal is read with or after the last entries, so it covers every one that was missing.
-        let (entries, removal) = loop {
-            let (rest, entries, removal) = log.read_with_removal(name.as_str(), |shard, removal| {
+        let (lsn, entries, removal) = loop {
+            let (rest, lsn, entries, removal) = log.read_with_removal(name.as_str(), |shard, removal| {
                 let rest = shard.map_or(Rest::None, |shard| self.take_slice(name, shard, from));
-                (rest, shard.and_then(|shard| self.entries_to_come(shard)), removal)
+                (
+                    rest,
+                    shard.map(|shard| shard.bounds().lsn),
+                    shard.and_then(|shard| self.entries_to_come(shard)),
+                    removal,
+                )
             });
             self.push_slice()?;
             from = match rest {
-                Rest::None => break (entries, removal),
+                Rest::None => break (lsn, entries, removal),
                 Rest::Resident(next) => next,
                 Rest::Evicted(read) => self.take_unordered(read)?,
             };
@@ -139,7 +144,12 @@ impl<'a, 'm> Walk<'a, 'm> {
         let is_to_come = |meta: &EntryMeta| (after.lsn, after.step) < (meta.lsn, meta.step);
         let removed = removal.and_then(|removal| removal.meta.get()).filter(is_to_come).map(|meta| meta.lsn);
         self.needs_wal |= self.has_wal && removed > Some(after.accepted);
-        self.schedule(name, entries, removed);
+        // A checkpoint's removal can be ahead of its shard. Replay then notes the shard again.
+        self.schedule(
+            name,
+            entries,
+            removed.filter(|removed| lsn.is_none_or(|lsn| *removed <= lsn.max(self.end))),
+        );
         let Some(removal) = removal.filter(|_| !self.needs_wal) else { return Ok(()) };
         self.seen = self.seen.max(removal.meta.lsn());
         if !self.is_unordered() && self.window.after().precedes_lsn(removal.meta.lsn()) {
