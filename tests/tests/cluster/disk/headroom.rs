@@ -158,11 +158,12 @@ async fn w12_an_ro_receives_no_faster_than_it_frees_space() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn w12_an_ro_within_its_headroom_takes_all_that_a_failed_rw_has_sent() {
-    let mut cluster = Cluster::start(&[("ring-bytes", "8MiB")], &[]).await;
+    let mut cluster = Cluster::start(&[("ring-bytes", "32MiB")], &[]).await;
     let mut ro = cluster.ro("ro", cluster.rw.address(), "shm");
     ro.set("disk-headroom", "1000TiB").start().await;
     ro.attached().await;
-    append_all(&cluster.rw, "s/", 1 << 20).await;
+    // At one segment per second, this would hold a failover up for minutes.
+    append_all(&cluster.rw, "s/", 12 << 20).await;
     let sent = cluster.rw.status().await.positions.visible;
     // The last records may not have been shipped.
     append_all(&cluster.rw, "t/", 1 << 20).await;

@@ -31,7 +31,7 @@ pub(super) fn start(client: Client) -> Workload<u64> {
         let policy = RetentionPolicy::new(name("").as_str()).with_tombstone_age(PACE);
         retry(|| client.set_retention(&policy)).await?;
         let (counter, mut round) = (name("counter"), 0);
-        while !running.is_closed() || round < 2 * SHARDS {
+        'rounds: while !running.is_closed() || round < 2 * SHARDS {
             // The counter keeps a delayed attempt from changing a later shard.
             let previous = round.checked_sub(1).and_then(|round| Seqno::new(round).ok());
             let (new, old) = (name(round % SHARDS), name((round + 1) % SHARDS));
@@ -44,6 +44,10 @@ pub(super) fn start(client: Client) -> Workload<u64> {
                 commit = commit.delete(&old);
             }
             while retry(|| client.bounds(std::slice::from_ref(&new), Strong)).await?.shards[0].is_some() {
+                // T5: the age limit may wait for an operator, and the deletion may be dated too late.
+                if running.is_closed() && crate::kernel::has_wrong_clock() {
+                    break 'rounds;
+                }
                 sleep(PACE).await;
             }
             let commit = (0..ENTRIES).fold(commit, |commit, _| commit.append(&new, data(round)));

@@ -87,6 +87,7 @@ fn t6_compaction_repair_and_rebuilds_keep_the_shards_of_one_name_apart() {
             node.apply(&steps, end - 50..end);
             node.worker.compact().unwrap();
         }
+        node.log.evict(node.store.end());
         assert_same(&node, &model);
 
         behind.apply(&steps, 0..100);
