@@ -10,7 +10,7 @@ use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, S
 
 use super::cursor::checksum;
 use crate::ClientError;
-use crate::operation;
+use crate::operation::{self, meta::MetaRequest};
 use crate::watch::failover::Failover;
 use crate::watch::subscription::{Received, Subscription};
 
@@ -111,7 +111,7 @@ impl StateStream {
         }
     }
 
-    /// One page of the entries within `first..=last` that the shard still has, at `lsn` or later.
+    /// One page of the entries within `first..=last` that the shard had at `lsn`, and still has.
     pub(super) async fn scan(
         &mut self,
         shard: &ShardName,
@@ -125,15 +125,17 @@ impl StateStream {
             bytes_max: PAGE_BYTES_MAX,
             consistency: Consistency::AtLeast(lsn),
         };
-        self.subscription.send_scan(scan).await?;
+        self.subscription.send_call(MetaRequest(scan)).await?;
         match self.response().await? {
-            (v2::Response::V1(Response::Scan { mut entries, .. }), metas)
+            (v2::Response::V1(Response::Scan { entries, .. }), metas)
                 if entries.first().is_none_or(|entry| entry.seqno >= first)
                     && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
             {
-                let is_reused = self.expired.iter().any(|tombstone| tombstone.name == *shard);
-                entries.retain(|entry| entry.seqno <= last && !is_reused);
-                Ok(entries.into_iter().zip(metas).collect())
+                // T6: a later shard can have the same seqnos, and this response can overtake the states that would show it.
+                let is_in_snapshot = |(entry, meta): &(Entry, Option<EntryMeta>)| {
+                    entry.seqno <= last && meta.is_none_or(|meta| meta.lsn <= lsn)
+                };
+                Ok(entries.into_iter().zip(metas).take_while(is_in_snapshot).collect())
             }
             _ => Err(self.subscription.malformed("it is not the result of the scan")),
         }

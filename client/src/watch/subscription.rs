@@ -61,7 +61,7 @@ pub(crate) struct Subscription {
     address: String,
     /// The negotiated protocol version.
     version: u16,
-    /// Whether the watch and its scans request entry metadata.
+    /// Whether the watch requests entry metadata.
     with_meta: bool,
     silence_max: Duration,
     frames: Frames,
@@ -208,7 +208,11 @@ impl Subscription {
         &self,
         request: impl Message + Into<v2::Request>,
     ) -> Result<(), ClientError> {
-        self.send_read(WATCH_ID, 0, request).await
+        if self.with_meta {
+            self.send(WATCH_ID, 0, MetaRequest(request)).await
+        } else {
+            self.send(WATCH_ID, 0, request).await
+        }
     }
 
     /// Starts a feed. Its deadline covers only the wait for its consistency level.
@@ -217,23 +221,6 @@ impl Subscription {
             return Err(ClientError::old_protocol(&self.address, self.version));
         }
         self.send(WATCH_ID, CALL_DEADLINE_MS, request).await
-    }
-
-    pub(crate) async fn send_scan(&self, scan: Request) -> Result<(), ClientError> {
-        self.send_read(CALL_ID, CALL_DEADLINE_MS, scan).await
-    }
-
-    async fn send_read(
-        &self,
-        id: u64,
-        deadline_ms: u32,
-        request: impl Message + Into<v2::Request>,
-    ) -> Result<(), ClientError> {
-        if self.with_meta {
-            self.send(id, deadline_ms, MetaRequest(request)).await
-        } else {
-            self.send(id, deadline_ms, request).await
-        }
     }
 
     pub(crate) async fn send_call(&self, request: impl Message) -> Result<(), ClientError> {

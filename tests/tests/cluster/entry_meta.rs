@@ -228,7 +228,13 @@ async fn only_watches_that_opt_in_request_metadata() {
         SnapshotReader::open(&client, "").await.unwrap();
     };
     let check = async |request| {
-        assert!(!matches!(request, Request::WithMeta(_)), "{request:?}");
+        // T6: the prefix watch's scan needs LSNs, to tell the shards of one name apart.
+        let is_scan = |request: &Request| {
+            matches!(request, Request::V1(headwater_protocol::request::Request::Scan { .. }))
+        };
+        let is_expected =
+            if let Request::WithMeta(plain) = &request { is_scan(plain) } else { !is_scan(&request) };
+        assert!(is_expected, "{request:?}");
         Action::Forward
     };
     timeout(PATIENCE, interleave_with_meta(rw, plain_reads, check)).await.unwrap();

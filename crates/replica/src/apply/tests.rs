@@ -5,7 +5,7 @@ use bytes::Bytes;
 use headwater_protocol::regions::log;
 use headwater_protocol::{History, Seqno, ShardName};
 use headwater_rdma::Region;
-use headwater_shard_log::Change;
+use headwater_shard_log::{Change, Scope, Step};
 use headwater_wal::{Appender, Flusher, Prepared, Wal, Words, spawn_flusher};
 
 use super::*;
@@ -205,4 +205,22 @@ fn proof_cases_of_the_apply_gate() {
         applier.step(ends[received], ends[committed], false, &ShardLog::new()).unwrap();
         assert_eq!(applier.applied().lsn, ends[applied], "{case}");
     }
+}
+
+/// The state still has the earlier shard, so it does not show that the append creates one.
+#[test]
+fn l8_a_name_that_is_reused_after_a_pending_expiry_counts_as_created() {
+    let (mut rw, log, shard) = (Rw::new(), ShardLog::new(), ShardName::new("a").unwrap());
+    let mut applier = rw.applier(rw.wal.history());
+    let (table, first) =
+        (applier.track_received(Layout { shard_slots: 1, page_slots: 1, page_entries: 1 }), rw.append(0));
+    applier.step(first, first, false, &log).unwrap();
+    let deletion = Step::removing(StepKind::Delete, shard.clone(), Seqno::ZERO, Seqno::ZERO);
+    rw.appender.append(&Prepared::commit(&[deletion])).unwrap();
+    rw.appender
+        .append(&Prepared::expiry(&[Step::expiring(shard, Seqno::ZERO, 0)], rw.wal.appended()))
+        .unwrap();
+    let reused = rw.append(0);
+    applier.step(reused, first, false, &log).unwrap();
+    assert_eq!(table.timestamp(Scope::Names, 0), reused);
 }

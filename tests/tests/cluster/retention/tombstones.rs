@@ -194,6 +194,46 @@ async fn t7_a_prefix_watch_follows_a_reused_name_if_it_has_seen_the_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn t6_a_lagging_prefix_watch_does_not_take_a_later_shard_for_the_earlier_one() {
+    let cluster = Cluster::start(&[OFTEN], &[]).await;
+    let client = client(&cluster).await;
+    // These fill the watch's queue, so it scans the second shard only after its reuse.
+    for _ in 0..100 {
+        write(&client, "s/1", "x", 100).await;
+    }
+    write(&client, "s/2", "old", 3).await;
+    let mut watch = client.watch_prefix(PrefixCursor::new("s/"));
+    event(&mut watch).await;
+    client.delete(&name("s/2")).await.unwrap();
+    set(&client, expiring("s/")).await;
+    expired(&client, "s/2").await;
+    write(&client, "s/2", "new", 3).await;
+    while event(&mut watch).await != "s/1 9999 x" {}
+    let gap = event(&mut watch).await;
+    assert!(gap.contains("truncated"), "{gap}");
+    watch.skip_gap();
+    for expected in ["s/2 2 old", "s/2 deleted", "s/2 0 new"] {
+        assert_eq!(event(&mut watch).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t6_recovery_without_removed_entries_keeps_the_data_of_a_later_shard() {
+    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
+    let client = client(&cluster).await;
+    set(&client, expiring("")).await;
+    write(&client, "s", "old", 3).await;
+    reuse(&client, "s", 2).await;
+    // This record shows that the earlier ones are committed.
+    write(&client, "later", "x", 1).await;
+    cluster.rw.kill();
+    let dir = headwater_wal::DataDir::open(&cluster.rw.data_dir()).unwrap();
+    let (log, ..) = dir.recover_evicting("headwater", None, 0, u64::MAX, &|_| {}).unwrap().unwrap();
+    let entries = log.read("s", |shard| shard.scan(seqno(0), 9, 99).entries).unwrap();
+    assert_eq!(Vec::from_iter(entries.into_iter().map(|entry| entry.data)), ["new"; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tombstone_ages_and_erasing_need_log_format_4() {
     let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
     let client = client(&cluster).await;
