@@ -15,9 +15,9 @@ use crate::{ArchivedLayer, Checkpoint};
 /// A replacement must free this much, and a third of what it supersedes.
 const FREED_BYTES_MIN: u64 = 64 << 10;
 
-/// A later horizon leaves fewer removed entries, and a wider range fewer files.
-fn rank(name: &LayerName) -> (Lsn, u64) {
-    (name.horizon, name.to.since(name.from))
+/// A later erasure or horizon leaves fewer removed entries, and a wider range fewer files.
+fn rank(name: &LayerName) -> (Lsn, Lsn, u64) {
+    (name.erasure, name.horizon, name.to.since(name.from))
 }
 
 pub(crate) fn overlaps(name: &LayerName, range: &Range<Lsn>) -> bool {

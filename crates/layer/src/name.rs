@@ -20,12 +20,21 @@ pub struct LayerName {
     pub horizon: Lsn,
     /// The XXH3-64 of the file.
     pub checksum: u64,
+    /// X2: the layer has no entry that was removed before the erasure record at this LSN, or it is 0. The horizon cannot
+    /// show that, because during replay it is ahead of the applied records.
+    pub erasure: Lsn,
 }
 
 impl LayerName {
     /// The name of a layer of `(range.start, range.end]`.
     pub fn new(range: Range<Lsn>, horizon: Lsn, checksum: u64) -> LayerName {
-        LayerName { from: range.start, to: range.end, horizon, checksum }
+        LayerName { from: range.start, to: range.end, horizon, checksum, erasure: Lsn::ZERO }
+    }
+
+    /// The name of a layer that reflects the erasure record at `erasure`, and so needs a log with that record.
+    #[must_use]
+    pub fn with_erasure(self, erasure: Lsn) -> LayerName {
+        LayerName { horizon: self.horizon.max(erasure), erasure, ..self }
     }
 
     /// Accepts only what `Display` writes.
@@ -33,8 +42,11 @@ impl LayerName {
         let mut fields = text.strip_suffix(".parquet")?.split('-');
         let mut lsn = || fields.next()?.parse().ok().map(Lsn::new).filter(|lsn| lsn.is_possible());
         let (from, to, horizon) = (lsn()?, lsn()?, lsn()?);
-        let name = LayerName { from, to, horizon, checksum: u64::from_str_radix(fields.next()?, 16).ok()? };
-        (from < to && to <= horizon && name.to_string() == text).then_some(name)
+        let checksum = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let erasure =
+            Some(Lsn::new(fields.next().unwrap_or("0").parse().ok()?)).filter(|lsn| lsn.is_possible())?;
+        let name = LayerName { from, to, horizon, checksum, erasure };
+        (from < to && to.max(erasure) <= horizon && name.to_string() == text).then_some(name)
     }
 
     /// Its range, as the log bytes of its records.
@@ -46,12 +58,17 @@ impl LayerName {
 impl fmt::Display for LayerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [from, to, horizon] = [self.from, self.to, self.horizon].map(Lsn::get);
-        write!(f, "{from:020}-{to:020}-{horizon:020}-{:016x}.parquet", self.checksum)
+        write!(f, "{from:020}-{to:020}-{horizon:020}-{:016x}", self.checksum)?;
+        // Only log format 4 has erasures, so no earlier release meets this field.
+        if self.erasure > Lsn::ZERO {
+            write!(f, "-{:020}", self.erasure.get())?;
+        }
+        f.write_str(".parquet")
     }
 }
 
-/// Chooses the fewest layers that cover as much of `range` as possible, and among equals the latest horizon. Returns them
-/// in order, and the gaps that remain. They may overlap, and extend past the range.
+/// Chooses the fewest layers that cover as much of `range` as possible, and among equals the latest erasure and horizon.
+/// Returns them in order, and the gaps that remain. They may overlap, and extend past the range.
 pub fn cover(
     layers: impl IntoIterator<Item = LayerName>,
     range: Range<Lsn>,
@@ -63,7 +80,7 @@ pub fn cover(
     while at < range.end {
         let started = std::iter::from_fn(|| layers.next_if(|layer| layer.from <= at));
         if let Some(best) =
-            started.filter(|layer| layer.to > at).max_by_key(|layer| (layer.to, layer.horizon))
+            started.filter(|layer| layer.to > at).max_by_key(|layer| (layer.to, layer.erasure, layer.horizon))
         {
             at = best.to;
             chosen.push(best);

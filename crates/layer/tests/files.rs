@@ -190,3 +190,12 @@ fn a_cover_prefers_merged_and_newer_layers_and_reports_gaps() {
         assert_eq!(LayerName::parse(&invalid), None);
     }
 }
+
+#[test]
+fn x2_a_name_states_its_erasure_which_outranks_a_later_horizon() {
+    let name = |horizon| LayerName::new(Lsn::ZERO..Lsn::new(8), Lsn::new(horizon), 0xab);
+    let erased = name(8).with_erasure(Lsn::new(16));
+    let text = |erasure| format!("{:020}-{:020}-{:020}-00000000000000ab-{erasure:020}.parquet", 0, 8, 16);
+    assert_eq!([16, 0, 24].map(|erasure| LayerName::parse(&text(erasure))), [Some(erased), None, None]);
+    assert_eq!(cover([erased, name(24)], erased.range()).0, [erased]);
+}

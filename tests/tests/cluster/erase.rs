@@ -1,5 +1,6 @@
 //! `headwater erase`, rules X1 to X4 of `docs/erase.md`.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,6 +8,7 @@ use std::process::Command;
 use headwater_client::Consistency::Strong;
 use headwater_client::{Commit, FeedError, FeedStart, Lsn, Promotion};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, program};
+use headwater_tests::promotion::promote;
 use serde_json::Value;
 
 use crate::cold::{assert_serves, data, fill, history};
@@ -15,6 +17,8 @@ use crate::feed::next;
 
 const EVICTS: (&str, &str) = ("evict-above", "300KiB");
 const ROUNDS: u64 = 10;
+/// Files are searched at multiples of this offset, for as many consecutive parts of each entry.
+const STRIDE: usize = 64;
 
 fn files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -30,15 +34,16 @@ pub(crate) fn segments(node: &Node) -> Vec<PathBuf> {
 }
 
 /// The files with a part of an entry that [`write_and_remove`] has removed.
-fn copies(dir: &Path) -> Vec<PathBuf> {
-    let parts = Vec::from_iter((0..2 * ROUNDS).map(|number| data("secret", number).slice(40..56)));
-    let has_part =
-        |bytes: Vec<u8>| bytes.windows(16).any(|at| parts.iter().any(|part| at[0] == part[0] && at == part));
+pub(crate) fn copies(dir: &Path) -> Vec<PathBuf> {
+    let secrets = Vec::from_iter((0..2 * ROUNDS).map(|number| data("secret", number)));
+    let parts =
+        HashSet::<&[u8]>::from_iter(secrets.iter().flat_map(|secret| secret[10..].windows(16).take(STRIDE)));
+    let has_part = |bytes: Vec<u8>| bytes.windows(16).step_by(STRIDE).any(|at| parts.contains(at));
     files(dir).into_iter().filter(|file| fs::read(file).is_ok_and(has_part)).collect()
 }
 
 /// Mixes a few entries into a [`fill`] of 200, and removes them. Returns an LSN before that.
-async fn write_and_remove(cluster: &Cluster) -> Lsn {
+pub(crate) async fn write_and_remove(cluster: &Cluster) -> Lsn {
     let (client, [deleted, truncated]) = (client(cluster).await, ["x/deleted", "x/truncated"].map(name));
     fill(cluster, 0..100).await;
     let before = cluster.rw.status().await.positions.visible.unwrap();
@@ -56,7 +61,7 @@ async fn write_and_remove(cluster: &Cluster) -> Lsn {
     before
 }
 
-async fn headwater(node: &Node, args: &[&str], code: i32) -> Value {
+pub(crate) async fn headwater(node: &Node, args: &[&str], code: i32) -> Value {
     let mut command = Command::new("timeout");
     command.arg((2 * PATIENCE).as_secs().to_string()).arg(program("headwater"));
     command.args(["--json", "--deadline", "60s", "--nodes", node.address()]).args(args);
@@ -117,6 +122,33 @@ async fn x3_an_ro_erases_although_the_log_has_stopped_growing() {
     ro.start().await;
     ro.attached().await;
     assert_serves(&ro, 0..250).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn x1_an_erasure_that_a_failover_has_lost_does_not_count() {
+    let mut cluster = Cluster::start_of_equals(&[EVICTS], &["tcp"]).await;
+    write_and_remove(&cluster).await;
+    cluster.all_persisted().await;
+    cluster.ros[0].kill();
+    client(&cluster).await.erase().await.unwrap();
+    cluster
+        .rw
+        .until_report("it has erased", |report| {
+            report.erasure.as_ref().is_some_and(|it| !it.log_pending && it.history_files == 0)
+        })
+        .await;
+    cluster.rw.kill();
+    cluster.ros[0].start().await;
+    let next = promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
+    cluster.rw.start().await;
+    cluster.settled(next.epoch).await;
+    headwater(&cluster.rw, &["erase", "--wait"], 5).await;
+    let report = headwater(&cluster.rw, &["erase"], 1).await;
+    assert!(report["copies"][0]["why"].as_str().unwrap().contains("diverged-"), "{report}");
+    for node in cluster.nodes() {
+        assert_eq!(copies(&node.data_dir()), [] as [PathBuf; 0]);
+        assert_serves(node, 0..200).await;
+    }
 }
 
 /// The RO has no history files of its own when it takes over.

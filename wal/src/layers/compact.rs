@@ -25,8 +25,8 @@ const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(10);
 /// Retention is passing through a layer if it has found entries to remove in it this recently.
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Writes are heavy if the log grows by this fraction of a layer while that is clustered. Clustering then pauses for a
-/// multiple of its duration, which leaves the CPU and the disk to them.
+/// Writes are heavy if the log grows by this fraction of a layer while that is clustered. Clustering then pauses for up
+/// to a multiple of its duration, which leaves the CPU and the disk to them.
 const BUSY_DIVISOR: u64 = 16;
 const BUSY_PAUSE_FACTOR: u32 = 15;
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -188,11 +188,21 @@ impl Worker {
             }
             self.rewrite(&layers[group.clone()], &usages[group])?;
             count += 1;
-            if self.applied().since(before) > bytes / BUSY_DIVISOR {
-                self.sleep((began.elapsed() * BUSY_PAUSE_FACTOR).min(BUSY_PAUSE_MAX));
-            }
+            self.yield_to_writes(bytes, began.elapsed(), before);
         }
         Ok(count)
+    }
+
+    /// Pauses while writes are heavy. Clustering `bytes` has just taken `took`, and began at the LSN `before`.
+    fn yield_to_writes(&self, bytes: u64, took: Duration, mut before: Lsn) {
+        let until = Instant::now() + (took * BUSY_PAUSE_FACTOR).min(BUSY_PAUSE_MAX);
+        let (heavy_rate, mut interval) = ((bytes / BUSY_DIVISOR) as f64 / took.as_secs_f64(), took);
+        while self.applied().since(before) as f64 > heavy_rate * interval.as_secs_f64() {
+            (before, interval) = (self.applied(), TICK.min(until.saturating_duration_since(Instant::now())));
+            if interval.is_zero() || !self.sleep(interval) {
+                return;
+            }
+        }
     }
 
     fn can_cluster(&self, bytes: u64) -> bool {
@@ -233,7 +243,10 @@ impl Worker {
 
     /// A3: only the RW rewrites an offloaded layer, and only if the result will supersede it in the archive.
     pub(super) fn may_rewrite(&self, layer: &Layer) -> bool {
-        let is_older = || (self.progress)().is_some_and(|progress| layer.name.horizon < progress.newest);
+        let is_older = || {
+            layer.precedes_erasure(self.log.erasure())
+                || (self.progress)().is_some_and(|progress| layer.name.horizon < progress.newest)
+        };
         !layer.is_offloaded() || (self.store.rewrites_archive() && is_older())
     }
 
@@ -325,9 +338,6 @@ impl Worker {
             }
             let run = cursor.run();
             let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
-            if seqnos.start < lowest {
-                self.check_erased(layer, &run.shard);
-            }
             let count = seqnos.end - seqnos.start;
             let (bytes, live) = (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest));
             let live = bytes * live.min(count) / count;

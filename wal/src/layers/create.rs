@@ -67,7 +67,6 @@ impl Drop for TempFile {
 
 /// A layer that is being written.
 pub(super) struct Draft<'a> {
-    store: &'a LayerStore,
     pub(super) range: Range<Lsn>,
     writer: Writer<BufWriter<Output<'a>>>,
     temp: TempFile,
@@ -82,18 +81,11 @@ impl<'a> Draft<'a> {
         let out = Output { file, written: 0, is_urgent: &store.pressure.is_urgent };
         let out = BufWriter::with_capacity(PART_BYTES as usize, out);
         let writer = Writer::new(out, range.clone()).map_err(FileError::of("write", &temp.0))?;
-        Ok(Draft { store, range, writer, temp })
+        Ok(Draft { range, writer, temp })
     }
 
     pub(super) fn push(&mut self, shard: &[u8], entry: Entry, meta: PackedMeta) -> Result<(), FileError> {
         self.writer.push(shard, entry, meta).map_err(FileError::of("write", &self.temp.0))
-    }
-
-    /// Completes the file, and adds it to the store. Recovery must be certain to reach `horizon` (H5).
-    pub(super) fn publish(self, horizon: Lsn) -> Result<(), FileError> {
-        let store = self.store;
-        let (temp, name) = self.finish(horizon)?;
-        store.publish(&temp.0, name)
     }
 
     /// Completes the file, which is deleted unless it is published.
@@ -115,7 +107,8 @@ impl LayerStore {
         }
     }
 
-    /// Moves a durable file into the store, and deletes the layers that it replaces.
+    /// Moves a durable file into the store, and deletes the layers that it replaces. Recovery must be certain to reach its
+    /// horizon (H5).
     pub(super) fn publish(&self, file: &Path, name: LayerName) -> Result<(), FileError> {
         self.publish_all(name.range(), &[(file, name)])
     }

@@ -1,7 +1,7 @@
 //! Replaces the layers that precede an erasure record.
 //!
-//! X2: a layer whose horizon has reached such a record has no entry that was removed before it. Names therefore show what
-//! is left to do, on every node and in the archive, and also after a restart or a repair.
+//! X2: a layer's name states the last erasure that it reflects. Names therefore show what is left to do, on every node and in
+//! the archive, and also after a restart or a repair.
 
 use std::fs;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use headwater_protocol::Lsn;
 
 use super::create::{Draft, TempFile};
 use super::policy::Usage;
-use super::{Layer, LayerName, LayerStore, UNAVAILABLE, Worker};
+use super::{Layer, LayerStore, UNAVAILABLE, Worker};
 use crate::error::FileError;
 use crate::segment::{TEMP_EXTENSION, sync_dir};
 
 impl Layer {
     /// Whether it may have entries that were removed before the erasure record at `lsn`.
     pub fn precedes_erasure(&self, lsn: Lsn) -> bool {
-        self.erased_to.load(Relaxed) < lsn.get()
+        self.name.erasure < lsn
     }
 }
 
@@ -36,26 +36,14 @@ impl Worker {
 
     /// Publishes a layer whose entries were chosen after the state had applied `began`. False if an erasure has overtaken it.
     pub(super) fn publish(&self, draft: Draft<'_>, began: Lsn) -> Result<bool, FileError> {
-        let (horizon, range, erasure) = (self.durable_horizon()?, draft.range.clone(), self.log.erasure());
+        let (horizon, erasure) = (self.durable_horizon()?, self.log.erasure());
         if began < erasure && erasure <= self.applied() {
             return Ok(false);
         }
-        draft.publish(horizon)?;
-        // During replay, the horizon can be past a record that is still to be applied. An eviction cannot wait for that.
-        let layers = self.store.layers();
-        layers
-            .iter()
-            .filter(|layer| layer.name.range() == range)
-            .for_each(|layer| layer.erased_to.store(began.get(), Relaxed));
+        let (temp, name) = draft.finish(horizon)?;
+        // A checkpoint can name an erasure that replay has yet to reach.
+        self.store.publish(&temp.0, if erasure <= began { name.with_erasure(erasure) } else { name })?;
         Ok(true)
-    }
-
-    /// Call it for a name that has removed entries in `layer`. It finds a layer from a replay again after a restart or a transfer.
-    pub(super) fn check_erased(&self, layer: &Layer, shard: &[u8]) {
-        let (lsn, shard) = (self.log.erasure(), str::from_utf8(shard).unwrap_or_default());
-        if layer.name.from < lsn && self.log.removal(shard).is_some_and(|removal| removal.meta.lsn() <= lsn) {
-            layer.erased_to.store(0, Relaxed);
-        }
     }
 
     /// Whether [`Worker::erase`] has work.
@@ -108,21 +96,17 @@ impl Worker {
         self.extend_to(Lsn::new(self.store.requested_end.load(Relaxed)).min(began)).map(|()| count)
     }
 
-    /// Gives a file without removed entries the erasure's LSN as its horizon. False if it must be rewritten instead.
+    /// Adds the erasure to the name of a file without removed entries. False if it must be rewritten instead.
     fn rename(&self, layer: &Arc<Layer>, lsn: Lsn) -> Result<bool, FileError> {
         let _exclusive = (self.store.working.read(), self.store.replacing.lock());
         // H5.
         self.durable_horizon()?;
         // A link, because reads use the old name until the new one is listed.
         let link = TempFile(layer.path.with_extension(TEMP_EXTENSION));
-        if !layer.is_valid_file()
-            || layer.name.horizon >= lsn
-            || !self.store.has(layer)
-            || fs::hard_link(&layer.path, &link.0).is_err()
-        {
+        if !layer.is_valid_file() || !self.store.has(layer) || fs::hard_link(&layer.path, &link.0).is_err() {
             return Ok(false);
         }
-        let name = LayerName::new(layer.name.range(), lsn, layer.name.checksum);
+        let name = layer.name.with_erasure(lsn);
         self.store.publish(&link.0, name)?;
         for renamed in self.store.layers().iter().filter(|other| other.name == name) {
             *renamed.verified.lock() = *layer.verified.lock();

@@ -35,8 +35,6 @@ pub struct Layer {
     pub(super) since: Instant,
     pub(super) is_corrupt: AtomicBool,
     pub(super) corrupt_reads: AtomicU64,
-    /// It has no entry that was removed before an erasure record up to this LSN (X2).
-    pub(super) erased_to: AtomicU64,
     /// When retention last found entries to remove in it.
     pub(super) last_expiry: Mutex<Option<Instant>>,
     pub(super) awaits_upload: AtomicBool,
@@ -78,7 +76,6 @@ impl Layer {
             id: NEXT_ID.fetch_add(1, Relaxed),
             since: Instant::now(),
             corrupt_reads: 0.into(),
-            erased_to: name.horizon.get().into(),
             last_expiry: Mutex::default(),
             is_corrupt,
             awaits_upload,

@@ -76,7 +76,8 @@ impl LayerStore {
             }
             let draft =
                 self.merge(start..end, source, |_, _| if is_stopped() { Err(stopped()) } else { Ok(0) })?;
-            files.push(draft.finish(horizon)?);
+            let (temp, name) = draft.finish(horizon)?;
+            files.push((temp, name.with_erasure(source[0].name.erasure)));
             start = end;
         }
         self.publish_all(range, &Vec::from_iter(files.iter().map(|(temp, name)| (&*temp.0, *name))))

@@ -32,7 +32,7 @@ impl Archiver {
             return Ok(());
         }
         let (earlier, later): (Vec<_>, Vec<_>) =
-            inventory.layers.iter().cloned().partition(|layer| layer.name.horizon < lsn);
+            inventory.layers.iter().cloned().partition(|layer| layer.name.erasure < lsn);
         let end = earlier.iter().map(|layer| layer.name.to).max().unwrap_or_default();
         if let Ok(horizon) = coverage::horizon(&later, end) {
             let mut health = self.health.lock();

@@ -72,3 +72,10 @@ fn a_hundred_thousand_layers_are_replaced_by_one() {
     archived.push(merged.clone());
     assert_eq!(split(&archived, to).0, [&merged]);
 }
+
+#[test]
+fn x4_an_erased_layer_supersedes_one_with_a_later_horizon() {
+    let mut layers = [layer([0, 8, 8, 1]), layer([0, 8, 24, 1])];
+    layers[0].name = layers[0].name.with_erasure(Lsn::new(16));
+    assert_eq!(split(&layers, Lsn::new(24)), (vec![&layers[0]], vec![&layers[1]]));
+}

@@ -106,3 +106,25 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     succeed(&server, &["archive", "verify", &nested_archive]).await;
     assert!(restored_state(&server, dir.path()).await == expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn x4_erased_entries_leave_a_bucket_of_offloaded_files() {
+    let (server, mut cluster) = (S3::start().await, Cluster::start(&[("evict-above", "300KiB")], &[]).await);
+    cluster.rw.kill();
+    use_archive(&mut cluster.rw, ARCHIVE, server.address());
+    cluster.rw.set("offload-above", "0").start().await;
+    crate::erase::write_and_remove(&cluster).await;
+    cluster.rw.until_report("it offloads", |report| report.history.as_ref().unwrap().files == 0).await;
+    succeed(&server, &["--nodes", cluster.rw.address(), "erase"]).await;
+    succeed(&server, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await;
+    let mut restored = Node::rw(cluster.dir.path(), "restored");
+    succeed(&server, &["restore", ARCHIVE, "--to", restored.data_dir().to_str().unwrap()]).await;
+    restored.start().await;
+    for node in [&cluster.rw, &restored] {
+        crate::cold::assert_serves(node, 0..200).await;
+    }
+    assert_eq!(crate::erase::copies(cluster.dir.path()).len(), 0);
+    // Moto keeps its objects in memory.
+    let bucket = server.dir().join("data/bucket");
+    assert!(!bucket.exists() || crate::erase::copies(&bucket).is_empty());
+}

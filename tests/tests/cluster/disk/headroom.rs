@@ -8,6 +8,7 @@ use headwater_protocol::Consistency::Strong;
 use super::*;
 use crate::cold::direct;
 use crate::commits::support::{client, name, seqno};
+use crate::erase::{copies, headwater};
 
 const DISK_BYTES: u64 = 12 << 20;
 
@@ -184,5 +185,22 @@ async fn w12_a_removal_commits_although_another_program_has_filled_the_disk() {
     for shard in 0..5 {
         client(&cluster).await.delete(&name(&format!("s/{shard}"))).await.unwrap();
     }
+    drop(cluster);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_a_full_disk_can_be_erased() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((_disk, data_dir)) = disk(dir.path(), "rw") else { return };
+    let cluster = Cluster::start(&[("data-dir", &data_dir), ("evict-above", "128KiB")], &[]).await;
+    let client = client(&cluster).await;
+    client.append(&name("secret"), crate::cold::data("secret", 0)).await.unwrap();
+    append_all(&cluster.rw, "kept/", 8 << 20).await;
+    fill_up(&cluster.rw).await;
+    let entries = cluster.rw.status().await.entries;
+    client.delete(&name("secret")).await.unwrap();
+    assert_ne!(copies(data_dir.as_ref()).len(), 0);
+    headwater(&cluster.rw, &["erase"], 0).await;
+    assert_eq!((copies(data_dir.as_ref()), cluster.rw.status().await.entries), (vec![], entries - 1));
     drop(cluster);
 }

@@ -1,4 +1,4 @@
-//! X2: a layer's horizon shows whether it can have erased entries.
+//! X2: a layer's name shows whether it can have erased entries.
 
 use super::expiry::in_format_4;
 use super::*;
@@ -49,13 +49,22 @@ fn x2_a_layer_from_a_replay_is_rewritten_and_one_without_removed_entries_only_re
     node.worker.evict_to(lsn(5)).unwrap();
     let replaying =
         Worker::with_store(&node.log, &node.store, || Some(Progress::new(lsn(19), lsn(21), lsn(21))));
+    // As from a checkpoint that the erasure overtook.
+    node.log.record(lsn(21), None).start_erasure();
     replaying.evict_to(lsn(19)).unwrap();
     delete_and_erase(&node.log);
-    node.applied.store(lsn(21).get(), SeqCst);
-    assert!(node.store.layers()[1].precedes_erasure(lsn(21)));
-    let (path, node) = (checkpoint_of(&node, 22).path, Node::open(node.dir));
+    // The state no longer shows that the secret was removed before the erasure.
+    let one = Seqno::new(1).unwrap();
+    let later = [
+        Step::adding(StepKind::Recreate, name("s"), one, "x".into()),
+        Step::removing(StepKind::Delete, name("s"), one, one),
+    ];
+    node.log.record(lsn(22), Some(22)).commit(later.into()).unwrap();
+    node.applied.store(lsn(22).get(), SeqCst);
+    let (path, node) = (checkpoint_of(&node, 23).path, Node::open(node.dir));
     checkpoint::load(&path, &node.log).unwrap();
-    node.applied.store(lsn(21).get(), SeqCst);
+    node.applied.store(lsn(22).get(), SeqCst);
+    assert!(node.store.layers()[1].precedes_erasure(lsn(21)));
     let before = inode(&node.store.layers()[0]);
     assert!(has_secret(&node));
     assert_eq!([(); 2].map(|()| node.worker.compact().unwrap().0), [2, 0]);
