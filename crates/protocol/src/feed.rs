@@ -152,4 +152,12 @@ impl FeedBatch {
         position.prefix = self.position.prefix;
         position
     }
+
+    /// The position after one of this batch's [commits](FeedBatch::commits), given its last change. A feed that starts there
+    /// delivers no more of that commit, not even the removed entries that this batch lacks.
+    pub fn position_after_commit(&self, last: &FeedChange) -> FeedPosition {
+        let mut position = self.position_after(last);
+        position.cursor.end_commit();
+        position
+    }
 }

@@ -37,7 +37,7 @@ pub(super) fn batch(out: Output, batch: &FeedBatch, remaining: &mut u64) -> Resu
         }
         *remaining = remaining.saturating_sub(commit.len() as u64);
         if let (0, Some(last)) = (*remaining, commit.last()) {
-            position = batch.position_after(last);
+            position = batch.position_after_commit(last);
             break;
         }
     }
@@ -54,7 +54,8 @@ fn line(
 ) -> io::Result<()> {
     let FeedChange { shard, seqno, data, meta, .. } = change;
     if out.is_json() {
-        let position = batch.position_after(change);
+        let position =
+            if ends_commit { batch.position_after_commit(change) } else { batch.position_after(change) };
         serde_json::to_writer(&mut *buffer, &Line { change: change.into(), ends_commit, position })?;
     } else {
         // `Name` and `preview` escape their text.

@@ -80,6 +80,14 @@ impl Cursor {
         self.lsn.max(self.accepted).max(self.seen)
     }
 
+    /// Passes the rest of a delivered commit, if a later removal may have hidden that. Another read could find it in the
+    /// WAL, and the commit would arrive in two batches (O1).
+    pub(super) fn end_commit(&mut self) {
+        if Lsn::ZERO < self.lsn && self.lsn < self.anchor() {
+            self.step = u16::MAX;
+        }
+    }
+
     /// The cursor of `position`, if that is in `log`, which ends at `end`.
     pub fn of(position: &FeedPosition, log: &Lineage, end: Lsn) -> Result<Cursor, Error> {
         let lsn = position.cursor.anchor();
@@ -93,13 +101,14 @@ impl Cursor {
         }
     }
 
-    /// Moves past `changes`, which are of one epoch of `log`, and returns their batch.
+    /// Moves past `changes`, which end a commit and are of one epoch of `log`, and returns their batch.
     ///
     /// It does not move further, so that the loss of a later write under another prefix does not invalidate it.
     pub fn deliver(&mut self, changes: Vec<FeedChange>, log: &Lineage, caught_up: bool) -> FeedBatch {
         if let Some(last) = changes.last() {
             *self = Cursor { seen: self.seen, ..Cursor::after_change(last, self.accepted) };
         }
+        self.end_commit();
         let position = FeedPosition::new(LogId::at(log, self.anchor()), self.clone());
         FeedBatch { changes, position, caught_up, accepted: self.accepted, seen: self.seen }
     }
@@ -127,7 +136,7 @@ impl LogId {
 #[derive(Clone, Eq, Debug)]
 pub struct FeedPosition {
     pub(super) log: LogId,
-    cursor: Cursor,
+    pub(super) cursor: Cursor,
     /// The [`prefix_mark`] of its feed; 0 if that is unknown. It is never on the wire, because older peers reject it.
     pub(super) prefix: u64,
 }

@@ -104,6 +104,41 @@ async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state(
     assert_eq!(history(&cluster.rw).await.read_bytes, 0);
 }
 
+/// The last entry of each commit is removed, so the first feed lacks it. The WAL still has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
+    let cluster = Cluster::start(&[crate::degraded::HTTP, ("http-api", "on")], &[]).await;
+    let (client, [kept, cut]) = (client(&cluster).await, ["s/kept", "s/cut"].map(name));
+    let mut lsns = Vec::new();
+    // These fill more than one batch.
+    for _ in 0..20 {
+        lsns.push(
+            committed(&client, Commit::new().append(&kept, vec![b'x'; 15_000]).append(&cut, "x")).await,
+        );
+    }
+    committed(&client, Commit::new().append(&cut, "x").append(&cut, "x").truncate(&cut, seqno(20))).await;
+    let mut feed = client.feed("s/", Beginning, Strong);
+    let mut batch = next(&mut feed).await.unwrap();
+    while batch.changes.is_empty() {
+        batch = next(&mut feed).await.unwrap();
+    }
+    assert_eq!(Vec::from_iter(batch.changes.iter().map(FeedChange::lsn)), lsns[..batch.changes.len()]);
+    let first = batch.position_after_commit(&batch.changes[0]);
+    let line = crate::erase::headwater(&cluster.rw, &["feed", "s/", "--limit", "1"], 0).await;
+    let (mut events, mut id) = (Http::to(&cluster.rw).await.stream("/feed?prefix=s/").await, None);
+    while id.as_ref().is_none_or(|id: &FeedPosition| id.lsn() < lsns[0]) {
+        let event = events.next().await.unwrap();
+        id = event.lines().find_map(|line| line.strip_prefix("id: ")?.parse().ok());
+    }
+
+    client.truncate(&cut, seqno(21)).await.unwrap();
+    for (position, next) in [(first.clone(), lsns[1]), (batch.position, lsns[batch.changes.len()])] {
+        assert_eq!(read(&client, "s/", After(position)).await[0].0.lsn(), next);
+    }
+    assert_eq!(line["position"], first.to_string());
+    assert_eq!(id, Some(first));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_corrupt_log_is_a_gap_for_earlier_positions_only() {
     let cluster = Cluster::start(&[], &[]).await;

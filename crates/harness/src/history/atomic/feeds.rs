@@ -103,8 +103,11 @@ impl Check<'_> {
         let (lsn, step, seqno) = (change.lsn(), meta.map_or(0, |meta| meta.step), *seqno);
         let wrong = |why| Err(format!("{kind:?} {seqno} of {shard}, step {step} at LSN {lsn}, {why}"));
         let previous = self.feed.last.replace((lsn, step, shard.clone(), seqno));
-        if previous >= self.feed.last || (self.feed.passed > Lsn::ZERO && lsn <= self.feed.passed) {
+        if previous >= self.feed.last {
             return wrong("is repeated or out of order");
+        }
+        if self.feed.passed > Lsn::ZERO && lsn <= self.feed.passed {
+            return wrong("is repeated or out of order: the feed has passed its commit");
         }
         if *kind == ChangeKind::Append {
             let is_moved = meta.is_some() && self.model.origin(shard, seqno) != Some((lsn, step));

@@ -125,7 +125,7 @@ fn write_commits(out: &mut Buffer, batch: &FeedBatch) -> io::Result<()> {
     let mut commits = batch.commits().peekable();
     while let Some(commit @ [.., last]) = commits.next() {
         let position =
-            if commits.peek().is_some() { batch.position_after(last) } else { batch.position.clone() };
+            if commits.peek().is_some() { batch.position_after_commit(last) } else { batch.position.clone() };
         let changes = commit.iter().map(|change| out.deferred.take(change.into())).collect();
         write_event(out, "message", Some(&position), &Changes { changes })?;
     }
