@@ -1,6 +1,5 @@
 //! The CPU time, memory and CPU affinity of processes.
 
-use std::collections::HashMap;
 use std::fs;
 use std::time::Duration;
 
@@ -30,25 +29,19 @@ pub(crate) fn threads(pid: u32) -> Result<Vec<i32>> {
     Ok(threads.flatten().filter_map(|thread| thread.file_name().to_str()?.parse().ok()).collect())
 }
 
-/// Measures a process's CPU time in ns, through its threads. Its own counter only has ticks of 10 ms.
-pub(crate) struct CpuTimer(u32, HashMap<i32, u64>);
+/// Measures a process's CPU time in ns, including that of threads that exit. `/proc` only has ticks of 10 ms.
+pub(crate) struct CpuTimer(nix::time::ClockId, Duration);
 
 impl CpuTimer {
     pub(crate) fn start(pid: u32) -> Result<CpuTimer> {
-        let times = HashMap::from_iter(threads(pid)?.into_iter().filter_map(|thread| {
-            let text = fs::read_to_string(format!("/proc/{pid}/task/{thread}/schedstat")).ok()?;
-            Some((thread, text.split(' ').next()?.parse().ok()?))
-        }));
-        if times.is_empty() {
-            return Err(format!("cannot read /proc/{pid}/task/*/schedstat").into());
-        }
-        Ok(CpuTimer(pid, times))
+        let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()))
+            .map_err(|e| format!("process {pid}: {e}"))?;
+        Ok(CpuTimer(clock, clock.now()?.into()))
     }
 
-    /// The µs since the start, without those of threads that have exited.
+    /// The µs since the start.
     pub(crate) fn micros(&self) -> Result<f64> {
-        let spent = |(thread, now): (i32, u64)| now.saturating_sub(*self.1.get(&thread).unwrap_or(&0));
-        Ok(CpuTimer::start(self.0)?.1.into_iter().map(spent).sum::<u64>() as f64 / 1e3)
+        Ok((Duration::from(self.0.now()?) - self.1).as_secs_f64() * 1e6)
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a feed costs its node, depending on the number of shards and on other consumers.
 
 use std::num::{NonZeroU64, NonZeroUsize};
+use std::time::Duration;
 
 use headwater_client::{Client, Consistency, FeedStart};
 use headwater_harness::cluster::{Node, PATIENCE};
@@ -19,7 +20,9 @@ use crate::{Result, raw};
 const EVENTS: u64 = 2;
 const EVENT_BYTES: NonZeroUsize = NonZeroUsize::new(200).expect("it is not zero");
 const RESUMED_CHANGES: u64 = 10;
-const RESUMPTIONS: u32 = 10;
+const RESUMPTIONS: u32 = 50;
+/// An idle node reads less than this from `/proc` between two samples.
+const IDLE_BYTES_MAX: u64 = 64 << 10;
 
 const TABLES: &[Table] = &[Table(
     "The node's cost",
@@ -81,6 +84,11 @@ async fn measure(node: &Node, recent: &FeedStart, slow: usize) -> Result<Value> 
         let mut feed = client.feed("", FeedStart::Beginning, Consistency::Strong);
         while feed.next().await?.changes.is_empty() {}
         stalled.push(feed);
+    }
+    // What they read ahead is their own cost.
+    let mut read = 0;
+    while std::mem::replace(&mut read, bytes_read(node.pid())?) + IDLE_BYTES_MAX < read {
+        tokio::time::sleep(Duration::from_secs(2)).await;
     }
     let (cpu, before) = (CpuTimer::start(node.pid())?, bytes_read(node.pid())?);
     let changes = replay(&client, FeedStart::Beginning).await?;

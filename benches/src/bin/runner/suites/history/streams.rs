@@ -175,7 +175,9 @@ async fn max_age(run: &mut Run, args: &Args) -> Result {
         })
         .await;
     }
-    rw.until_report("all has expired", |report| report.entries <= args.shards.get() + 1).await;
+    // The heads remain, and each version of the policy.
+    rw.until_report("all has expired", |report| report.entries <= args.shards.get() + u64::from(PASSES))
+        .await;
     until_quiet(rw).await;
     let bytes = rw.report().await.history.unwrap_or_default().fetched_bytes - before.fetched_bytes;
     run.record(Sample::new(
