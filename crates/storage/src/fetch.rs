@@ -298,7 +298,9 @@ impl Job<'_> {
                 }
             };
             let candidates = (0..layers.len()).filter(|index| layers[*index].name.range().contains(&after));
-            let best = candidates.max_by_key(|index| (layers[*index].name.to, layers[*index].name.horizon));
+            let best = candidates.max_by_key(|index| {
+                (layers[*index].name.to, layers[*index].name.erasure, layers[*index].name.horizon)
+            });
             let layer =
                 layers.swap_remove(best.ok_or_else(|| unavailable("no valid history file has that LSN"))?);
             staging.check_room(layer.bytes)?;

@@ -9,6 +9,7 @@ use headwater_client::Consistency::Strong;
 use headwater_client::{Commit, FeedError, FeedStart, Lsn, Promotion};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, program};
 use headwater_tests::promotion::promote;
+use headwater_wal::layers::LayerName;
 use serde_json::Value;
 
 use crate::cold::{assert_serves, data, fill, history};
@@ -171,6 +172,17 @@ async fn erase_from_archive(offload_above: &str, switches_over: bool) {
         client(&cluster).await.promote(&Promotion::default()).await.unwrap();
     }
     assert_eq!(headwater(&cluster.rw, &["erase"], 0).await["archive"], true);
+    if !switches_over {
+        // As if it came from a replay, a file with erased entries gets a horizon past the last checkpoint.
+        let file = copies(archive.path()).into_iter().find(is_layer).unwrap();
+        let mut layer = LayerName::parse(file.file_name().unwrap().to_str().unwrap()).unwrap();
+        layer.horizon = client(&cluster).await.append(&name("later"), "x".into()).await.unwrap().1;
+        cluster.rw.kill();
+        fs::hard_link(&file, file.with_file_name(layer.to_string())).unwrap();
+        cluster.rw.start().await;
+        cluster.all_attached().await;
+        headwater(&cluster.rw, &["erase", "--wait"], 0).await;
+    }
     headwater(&cluster.rw, &["archive", "prune", place, "--keep", "0s"], 0).await;
     headwater(&cluster.rw, &["archive", "verify", place], 0).await;
     let mut restored = Node::rw(cluster.dir.path(), "restored");

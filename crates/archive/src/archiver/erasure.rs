@@ -36,6 +36,8 @@ impl Archiver {
         let end = earlier.iter().map(|layer| layer.name.to).max().unwrap_or_default();
         if let Ok(horizon) = coverage::horizon(&later, end) {
             let mut health = self.health.lock();
+            // A prune ignores the layers whose horizons are past its checkpoint.
+            let horizon = earlier.iter().map(|layer| layer.name.horizon).fold(horizon, Lsn::max);
             let needed = horizon.max(lsn.advance(8)).max(health.late_horizon);
             if health.base < needed {
                 self.wal.dir().request_checkpoint(needed);

@@ -147,6 +147,10 @@ impl Archiver {
         };
         let copy = ArchivedLayer { name, bytes, dir: EpochDir::of(self.epoch()) };
         let path = self.archive.layer_path(&copy);
+        // X4: a repair can bring back a layer from before an erasure.
+        if layer.precedes_erasure(self.erasure()) {
+            self.health.lock().prunable = Lsn::ZERO;
+        }
         self.archive.write(|store| put_file(store, &path, &file, &layer.path, bytes)).await?;
         debug!(file = %name, bytes, "history file archived");
         // A first upload can take hours, for which an earlier failure must not stay in the status.

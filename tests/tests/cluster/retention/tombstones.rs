@@ -205,7 +205,8 @@ async fn t6_a_lagging_prefix_watch_does_not_take_a_later_shard_for_the_earlier_o
     let mut watch = client.watch_prefix(PrefixCursor::new("s/"));
     event(&mut watch).await;
     client.delete(&name("s/2")).await.unwrap();
-    set(&client, expiring("s/")).await;
+    // The node must send the tombstone within this age.
+    set(&client, policy("s/").with_tombstone_age(Duration::from_secs(3))).await;
     expired(&client, "s/2").await;
     write(&client, "s/2", "new", 3).await;
     while event(&mut watch).await != "s/1 9999 x" {}
