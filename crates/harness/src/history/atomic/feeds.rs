@@ -82,6 +82,10 @@ impl Check<'_> {
                     self.pass(self.feed.floor.max(*lsn))
                         .map_err(|why| format!("the feed caught up, but {why}"))?;
                 }
+                // Not the floor: a removal can hide commits after the position, which another node then has in its WAL.
+                if *caught_up || !changes.is_empty() {
+                    self.feed.passed = self.feed.passed.max(*lsn);
+                }
             }
             FeedStep::Failed(why) => return Err(format!("the feed failed: {why}")),
         }
@@ -136,7 +140,6 @@ impl Check<'_> {
         if self.feed.last.as_ref().is_some_and(|(last, ..)| *last > lsn) {
             return Err("the position precedes a delivered change".into());
         }
-        self.feed.passed = self.feed.passed.max(lsn);
         for state in self.model.list(MODELLED, lsn) {
             self.require(&state.name, state.head)?;
             if let Some(removal) = self.sent_by(&state.name, self.now)

@@ -75,6 +75,17 @@ fn correct_feeds_pass() {
         vec![strong(), delete_b(), batch("a1 -a -b", 30)],
         vec![batch("a0 b0", 10), delete_b(), gap("b", 1, true), batch("a1 -a -b", 30)],
         vec![after(20), delete_b(), gap("b", 1, false), batch("-a -b", 30)],
+        vec![
+            after(10),
+            resumed(true),
+            delete_b(),
+            delete_a.clone(),
+            gap("a", 1, true),
+            gap("b", 1, true),
+            batch("", 10),
+            resumed(false),
+            batch("a1 b1", 20),
+        ],
         vec![format_3(), after(20), delete_b(), delete_a, batch("-b", 30)],
         vec![delete_b(), unordered("a1", 35)],
     ] {
@@ -90,6 +101,10 @@ fn incorrect_feeds_fail() {
         ("out of order", vec![batch("a0 a1 b0 b1", 20)]),
         ("out of order", vec![unordered("b0 a0", 15)]),
         ("repeated", vec![part("a0"), resumed(false), first()]),
+        (
+            "passed its commit",
+            vec![delete_b(), gap("b", 1, true), batch("a0", 10), resumed(false), part("b0")],
+        ),
         ("repeated", vec![after(10), first()]),
         ("matches no commit", vec![edited("a0 b0", 10, |change| change.data = "x".into())]),
         ("matches no commit", vec![edited("a0", 20, |change| change.meta = changes("a1")[0].meta)]),
