@@ -20,7 +20,7 @@ use crate::{Result, raw};
 const EVENTS: u64 = 2;
 const EVENT_BYTES: NonZeroUsize = NonZeroUsize::new(200).expect("it is not zero");
 const RESUMED_CHANGES: u64 = 10;
-const RESUMPTIONS: u32 = 50;
+const RESUMPTIONS: u32 = 20;
 /// An idle node reads less than this from `/proc` between two samples.
 const IDLE_BYTES_MAX: u64 = 64 << 10;
 
@@ -69,7 +69,7 @@ async fn fill(args: &Args, streams: NonZeroU64, feed_wal: &str) -> Result<(Store
         format!("{}MiB", args.quota_mib),
     );
     let flags =
-        [("memory-quota", &*quota), ("evict-above", "8MiB"), ("scrub-every", "off"), ("feed-wal", feed_wal)];
+        [("memory-quota", &*quota), ("evict-above", "2MiB"), ("scrub-every", "off"), ("feed-wal", feed_wal)];
     let mut store = Store::launch(args, None, &flags).await?;
     store.data.entries = streams.get() * EVENTS + RESUMED_CHANGES;
     store.fill(streams.get() * EVENTS).await?;
