@@ -30,7 +30,7 @@
 //! | shm | one copy, into the peer's region | one read, into the peer's region |
 //! | tcp | one `sendmsg` | `sendfile` |
 //! | tcp with TLS | through a buffer | through a buffer |
-//! | verbs | one `ibv_post_send`; in place if [registered](Link::register_source), else staged | buffered, staged |
+//! | verbs | one `ibv_post_send`; inline if small, in place if [registered](Link::register_source), else staged | buffered, staged |
 //!
 //! The words of a transfer are not atomic, and neither are those in a region's
 //! [bulk area](Region::set_bulk_area). Trust them only once a later write has announced them.
@@ -82,6 +82,11 @@
 //! the magic, the 16-byte token, and zeros up to 56 bytes. The announcement uses the TCP connection. It is
 //! followed by 16 words: the address and the remote key of each region, in order.
 //!
+//! A side with fewer than 8 regions can set the last word to 2^32, for direct reads. If both do, the connecting side
+//! sends 32 words: the numbers of further queue pairs, and then zeros. The other side connects one of its own to each,
+//! or to the first few, and responds in the same format. They have the first queue pair's attributes, but allow only
+//! READs by the connecting side.
+//!
 //! A doorbell is an empty, solicited WRITE WITH IMMEDIATE. The immediate value, in network byte order, is the
 //! region's index in its owner's announcement. Each side posts 66 receives and starts with 64 credits, and a
 //! doorbell takes one credit. After reposting 32 or more of those receives, the owner returns their credits
@@ -101,6 +106,7 @@ mod export;
 mod error;
 mod closing;
 mod announce;
+mod poller;
 mod read_many;
 mod transfer;
 pub mod shm;
@@ -117,6 +123,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -125,6 +132,7 @@ pub use error::{CloseReason, LinkError, Violation};
 pub use export::{Access, EXPORTS_MAX, Export, RegionId};
 #[cfg(headwater_loom)]
 pub use place::place;
+pub use poller::{BUSY_POLL_MAX, Poller};
 pub use read_many::ReadMany;
 pub use region::{Region, RegionError};
 pub use transfer::{LinkStats, Source, Transfer, TransferId};
@@ -241,6 +249,27 @@ pub trait Link: Send + Sync {
     fn load(&self, _region: RegionId, _word: usize) -> Option<u64> {
         None
     }
+
+    /// How many threads can be in [`read_directly`](Link::read_directly) at once. Only verbs links have any.
+    fn direct_readers(&self) -> usize {
+        0
+    }
+
+    /// Reads one word in one round trip, on this thread alone and without waiting for a lock. Polls for the response
+    /// for up to 100 µs. `None` if that fails for any reason; use [`read`](Link::read) then.
+    fn read_directly(&self, _region: RegionId, _word: usize) -> Option<u64> {
+        None
+    }
+
+    /// Lets reads over verbs poll for their responses for this long, up to 10 ms. A [`Poller`] calls it.
+    fn set_busy_poll(&self, _limit: Duration) {}
+
+    /// Rings the local doorbells that the peer has rung. From now until [`stop_polling`](Link::stop_polling), verbs
+    /// may deliver them only in this call. A [`Poller`] calls both.
+    fn poll_doorbells(&self) {}
+
+    /// Lets the peer's doorbells wake sleeping threads again.
+    fn stop_polling(&self) {}
 
     /// Reads several words without waiting between them; over tcp, in one request. Each word is sampled
     /// separately, as by [`read`](Link::read).

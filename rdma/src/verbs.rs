@@ -4,7 +4,8 @@
 //! A pair of nodes has one reliable connected (RC) queue pair, created by rdma_cm in its own protection
 //! domain. They exchange their regions' addresses over a TCP connection, which then stays open only to detect
 //! that the peer's process is gone. Each link has one thread, which sleeps until a doorbell arrives, an
-//! awaited request completes, or the link closes.
+//! awaited request completes, or the link closes. An embedded replica adds read-only queue pairs for
+//! [direct reads](Link::read_directly).
 //!
 //! rdma_cm resolves the device and the path from an IP address; exchanging queue pair numbers directly would
 //! mean choosing GIDs, MTU and path. Its private data is short and unauthenticated, so it carries no keys.
@@ -38,6 +39,7 @@
 mod device_info;
 mod cm;
 mod device;
+mod direct;
 mod discover;
 mod establish;
 mod endpoint;
@@ -49,10 +51,11 @@ mod queue;
 mod queue_pair;
 mod read;
 mod timeouts;
+mod watch;
 
-use std::io::{ErrorKind, Read as _};
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use headwater_security::Wire;
@@ -62,25 +65,29 @@ use tokio::sync::oneshot;
 use crate::closing::{Closing, Threads};
 #[allow(deprecated)]
 pub use crate::compat::{link, route};
-use crate::error::{CloseReason, LinkError, Violation};
-use crate::export::{Export, RegionId};
+use crate::error::{CloseReason, LinkError};
+use crate::export::{EXPORTS_MAX, Export, RegionId};
 use crate::{Link, LinkStats, Post, Progress, Read, Region, Transfer, TransferId, Transport};
-use cm::{Event, Id, ReadDepth};
-pub use device::devices;
+use cm::{Id, ReadDepth};
+pub use device::{devices, protect_from_forks};
 pub use device_info::{Device, Gid, GidKind, Port, Unavailable};
+use direct::DirectReads;
 pub use discover::{address_of, discover};
 use endpoint::Endpoint;
+use establish::private_data;
 pub use establish::{Listener, Request, Route, TOKEN_BYTES, route_with_tos};
-use establish::{private_data, readable, wait};
 use handshake::Remote;
 pub use inventory::{Address, Inventory};
-use queue::Queue;
+use queue::{Queue, Receives};
 use queue_pair::{CompletionChannel, Registration};
 pub(crate) use read::ReadInFlight;
 pub use timeouts::Timeouts;
 
 /// How long a writer busy-polls a full send queue before it sleeps.
 const SPIN: Duration = Duration::from_micros(50);
+
+/// With busy polling, the longest wait for one read or lock. The thread may be an executor's, with other tasks.
+const BUSY_WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// Which side of a connection this is.
 pub enum Side {
@@ -100,7 +107,7 @@ pub enum Side {
 /// The link timeout derives from `lease` and the device, and is 600 ms for a zero `lease`; see [`Timeouts`].
 ///
 /// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
-/// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`](crate::EXPORTS_MAX) regions or a
+/// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`] regions or a
 /// duplicate id.
 pub fn link_with_lease(
     side: Side,
@@ -112,8 +119,14 @@ pub fn link_with_lease(
     let (deadline, stream) = (Instant::now() + timeout, stream.into());
     let socket = stream.socket();
     socket.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
+    let is_accepting = matches!(side, Side::Accepting(_));
+    let is_embedded = matches!(&side, Side::Connecting(route, _) if route.is_embedded);
+    if !is_embedded {
+        let (Side::Connecting(Route { id, .. }, _) | Side::Accepting(Request { id, .. })) = &side;
+        events::monitor(id);
+    }
     let endpoint = match side {
-        Side::Connecting(Route(id), token) => {
+        Side::Connecting(Route { id, .. }, token) => {
             let endpoint = Endpoint::new(id, &exports, lease)?;
             let depth = endpoint.limits.reads;
             endpoint
@@ -131,20 +144,35 @@ pub fn link_with_lease(
             endpoint
         }
     };
-    handshake::send_exports(&stream, &exports, &endpoint.registered, deadline)?;
+    let agrees = (is_accepting || is_embedded) && exports.len() < EXPORTS_MAX;
+    handshake::send_exports(&stream, &exports, &endpoint.registered, agrees, deadline)?;
     establish::established(&endpoint.id, socket.as_fd(), deadline)?;
-    let peer = handshake::receive_exports(&stream, deadline)?;
+    let (peer, peer_agrees) = handshake::receive_exports(&stream, deadline)?;
+    let direct = if !agrees || !peer_agrees {
+        DirectReads::default()
+    } else if is_accepting {
+        DirectReads::accept(&endpoint, &stream, deadline)?
+    } else {
+        // A reading thread occupies a CPU. The other half is for threads that are preempted during a read.
+        let readers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+        DirectReads::connect(&endpoint, readers, &stream, deadline)?
+    };
     socket
         .set_write_timeout(None)
         .and_then(|()| socket.set_nonblocking(true))
         .map_err(LinkError::io("configure the socket"))?;
 
     let Endpoint { id, channel, registered, parts, .. } = endpoint;
+    let receives = parts.receives.clone();
     let queue = Queue::new(parts).map_err(LinkError::io("query the queue pair"))?;
     let closing = Closing::new(Transport::Verbs, exports);
     let shared = Arc::new(Shared {
         queue: Mutex::new(queue),
         capacity: Condvar::new(),
+        direct,
+        receives,
+        is_polled: AtomicBool::new(false),
+        busy_poll_us: AtomicU64::new(0),
         closing,
         peer,
         stream,
@@ -156,7 +184,7 @@ pub fn link_with_lease(
     let shared = link.shared.clone();
     link.threads
         .spawn("rdma-verbs", move || {
-            shared.close(watch(&shared));
+            shared.close(shared.watch());
         })
         .map_err(LinkError::io("start a thread"))?;
     Ok(Arc::new(link))
@@ -180,6 +208,12 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Notified when [`Queue::has_capacity`] may have become true, or the link has closed.
     capacity: Condvar,
+    direct: DirectReads,
+    receives: Arc<Receives>,
+    /// Whether a thread polls for doorbells, so that they need not wake the link's.
+    is_polled: AtomicBool,
+    /// See [`Link::set_busy_poll`].
+    busy_poll_us: AtomicU64,
     closing: Closing,
     peer: Vec<Remote>,
     stream: Wire,
@@ -192,7 +226,22 @@ impl Shared {
     /// Runs `body` under the queue's lock, and closes the link if it fails. Delivers the results of completed reads
     /// after unlocking, because a waker may drop the link's last handle, which takes the lock.
     fn with_queue<R>(&self, body: impl FnOnce(&mut Queue) -> Result<R, CloseReason>) -> Result<R, LinkError> {
-        self.with_locked_queue(body, self.queue.lock())
+        self.with_locked_queue(body, self.queue.try_lock().unwrap_or_else(|| self.lock_contended()))
+    }
+
+    #[cold]
+    fn lock_contended(&self) -> MutexGuard<'_, Queue> {
+        let (start, limit) = (Instant::now(), self.busy_poll());
+        while start.elapsed() < limit {
+            if let Some(queue) = self.queue.try_lock() {
+                return queue;
+            }
+        }
+        self.queue.lock()
+    }
+
+    fn busy_poll(&self) -> Duration {
+        Duration::from_micros(self.busy_poll_us.load(Ordering::Relaxed))
     }
 
     fn with_locked_queue<R>(
@@ -236,7 +285,7 @@ impl Shared {
             std::hint::spin_loop();
         }
         // Each send completion now wakes the link's thread, which notifies `capacity`. `sleepers` must be raised before
-        // the lock is released: `Queue::handle_events` disables send events when it finds no waiter.
+        // the lock is released: `Queue::arm_sends` disables send events when it finds no waiter.
         self.with_queue(|queue| {
             queue.sleepers += 1;
             queue.enable_send_events()?;
@@ -261,6 +310,9 @@ impl Shared {
     }
 
     fn close_locked(&self, why: CloseReason, mut queue: MutexGuard<'_, Queue>) -> LinkError {
+        if !self.closing.closed() {
+            self.direct.revoke();
+        }
         let mut error = None;
         let unfinished = queue.close(|| error = Some(self.closing.close(why)));
         drop(queue);
@@ -281,48 +333,6 @@ impl Shared {
         let found = self.peer.iter().enumerate().find(|(_, remote)| remote.extent.id == id);
         found.ok_or(LinkError::NoSuchRegion { region: id })
     }
-}
-
-/// The link's thread: processes completions and rings local doorbells until the link ends. Returns the reason.
-fn watch(shared: &Shared) -> CloseReason {
-    let exports = shared.closing.exports();
-    loop {
-        let rung = match shared.with_queue(|queue| queue.handle_events(exports)) {
-            Ok(rung) => rung,
-            // The link is already closed, so this reason is ignored.
-            Err(_) => return CloseReason::Here,
-        };
-        for (_, export) in exports.iter().enumerate().filter(|(i, _)| rung & 1 << i != 0) {
-            export.region.ring();
-        }
-        let mut fds = [readable(&*shared.channel), readable(&*shared.id), readable(shared.stream.socket())];
-        if let Err(error) = wait(&mut fds, None).and_then(|()| shared.channel.take_events()) {
-            return CloseReason::io(error);
-        }
-        // The lock keeps `Queue::close` from destroying the queue pair while librdmacm may use it.
-        let queue = shared.queue.lock();
-        let event = shared.id.event();
-        drop(queue);
-        match event {
-            Ok(Some(Event::Disconnected)) => return peer_gone(shared),
-            Ok(Some(Event::DeviceRemoved)) => return CloseReason::DeviceRemoved,
-            Ok(_) => {}
-            Err(error) => return CloseReason::io(error),
-        }
-        match (&shared.stream).read(&mut [0]) {
-            Ok(0) => return peer_gone(shared),
-            Ok(_) => return Violation::Unasked.into(),
-            Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(e) => return CloseReason::of_io(e, peer_gone(shared)),
-        }
-    }
-}
-
-/// Handles a disconnection. If a failed request caused it, polling that request's completion closes the link first,
-/// with a more precise reason than the returned `PeerGone`.
-fn peer_gone(shared: &Shared) -> CloseReason {
-    let _ = shared.with_queue(Queue::progress);
-    CloseReason::PeerGone
 }
 
 impl Link for VerbsLink {
@@ -383,6 +393,35 @@ impl Link for VerbsLink {
             Ok(ReadInFlight::new(Arc::downgrade(&self.shared), receiver))
         };
         read().map_or_else(|error| Read::ready(Err(error)), |read| Read(Progress::Verbs(read)))
+    }
+
+    fn direct_readers(&self) -> usize {
+        self.shared.direct.readers()
+    }
+
+    fn read_directly(&self, region: RegionId, word: usize) -> Option<u64> {
+        let (_, remote) = self.shared.region(region).ok()?;
+        remote.extent.allows_read(word).ok()?;
+        self.shared.direct.read(remote.start.plus(word), read::SPIN_MAX.max(self.shared.busy_poll()))
+    }
+
+    fn set_busy_poll(&self, limit: Duration) {
+        self.shared.busy_poll_us.store(limit.min(BUSY_WAIT_MAX).as_micros() as u64, Ordering::Relaxed);
+    }
+
+    fn poll_doorbells(&self) {
+        // Not a plain store, which would take the cache line from the reading threads.
+        if !self.shared.is_polled.load(Ordering::Relaxed) {
+            self.shared.is_polled.store(true, Ordering::Relaxed);
+        }
+        if self.shared.receives.has_any() {
+            self.shared.take_doorbells();
+        }
+    }
+
+    fn stop_polling(&self) {
+        self.shared.is_polled.store(false, Ordering::Relaxed);
+        self.shared.take_doorbells();
     }
 
     fn closed(&self) -> bool {

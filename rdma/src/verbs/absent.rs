@@ -84,6 +84,16 @@ pub fn link_with_lease(
     }
 }
 
+/// Does nothing in this build.
+pub fn protect_from_forks() {}
+
+impl Route {
+    /// Cannot be called in this build.
+    pub fn embedded(self) -> Route {
+        self
+    }
+}
+
 impl Request {
     /// Cannot be called in this build.
     pub fn type_of_service(&self) -> Option<u8> {

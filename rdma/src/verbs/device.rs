@@ -44,6 +44,23 @@ pub fn devices() -> Result<Vec<Device>, Unavailable> {
     }
 }
 
+/// Keeps a later `fork` from separating this process's queues from the NIC, as copy-on-write does before Linux 5.9.
+/// It affects the whole process, and must precede its first use of a device.
+pub fn protect_from_forks() {
+    static IS_DONE: Mutex<bool> = Mutex::new(false);
+    let mut is_done = IS_DONE.lock();
+    // SAFETY: the call has no preconditions. Without it, an older library reports `IBV_FORK_DISABLED`.
+    if std::mem::replace(&mut *is_done, true) || unsafe { ibv_is_fork_initialized() } != IBV_FORK_DISABLED {
+        return;
+    }
+    // SAFETY: the call has no preconditions, and the lock keeps two from overlapping.
+    if let Err(error) = errno(unsafe { ibv_fork_init() })
+        && Errno::from_io_error(&error) != Some(Errno::OPNOTSUPP)
+    {
+        tracing::warn!(%error, "RDMA is not protected from fork; set RDMAV_FORK_SAFE=1");
+    }
+}
+
 /// Logs the failures that the previous listing did not have. Nodes list the devices periodically.
 fn warn_once(skipped: &[Unavailable]) {
     static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -236,7 +253,7 @@ impl List {
         let context = Context(non_null(unsafe { ibv_open_device(device) }).map_err(failed("open"))?);
         let mut ports = Vec::new();
         for number in 1..=context.ports().map_err(failed("query"))? {
-            ports.push(context.port(number).map_err(failed("query a port of"))?);
+            ports.push(context.port(&name, number).map_err(failed("query a port of"))?);
         }
         Ok(Device { name, ports })
     }
@@ -259,38 +276,73 @@ impl Context {
         Ok(unsafe { query_device(self.0) }?.phys_port_cnt)
     }
 
-    fn port(&self, number: u8) -> io::Result<Port> {
+    fn port(&self, device: &str, number: u8) -> io::Result<Port> {
         // SAFETY: `self` keeps the context open until drop.
         let attributes = unsafe { query_port(self.0, number) }?;
-        let mut gids = Vec::new();
+        let infiniband = attributes.link_layer != IBV_LINK_LAYER_ETHERNET;
+        let (mut gids, mut failure) = (Vec::new(), None);
         for index in 0..attributes.gid_tbl_len.max(0) as u32 {
-            let mut entry = MaybeUninit::<ibv_gid_entry>::zeroed();
-            // SAFETY: `self` keeps the context open, and `entry` is writable.
-            let found =
-                unsafe { ibv_query_gid_ex(self.0.as_ptr(), number.into(), index, entry.as_mut_ptr(), 0) };
-            if found != 0 {
+            let found = self.gid(number, index).or_else(|error| match Errno::from_io_error(&error) {
                 // Most entries of the GID table are unused.
-                continue;
+                Some(Errno::NODATA) => Ok(None),
+                Some(Errno::OPNOTSUPP) => self.legacy_gid(device, number, index, infiniband),
+                _ => Err(error),
+            });
+            match found {
+                Ok(gid) => gids.extend(gid),
+                Err(error) => failure = Some(error),
             }
-            // SAFETY: the struct was zeroed and holds only integers, for which every bit pattern is valid.
-            let entry = unsafe { entry.assume_init() };
-            let kind = match entry.gid_type {
-                IBV_GID_TYPE_ROCE_V1 => GidKind::RoceV1,
-                IBV_GID_TYPE_ROCE_V2 => GidKind::RoceV2,
-                _ => GidKind::InfiniBand,
-            };
-            // SAFETY: both members of the union cover the same 16 initialized bytes, and any bytes are a valid `raw`.
-            let bytes = unsafe { entry.gid.raw };
-            gids.push(Gid { index, bytes, kind });
+        }
+        let active = attributes.state == ibv_port_state::IBV_PORT_ACTIVE;
+        // Some kernels refuse the entries of other network namespaces, so an error matters only if nothing is left.
+        if let Some(error) = failure.filter(|_| active && gids.is_empty()) {
+            return Err(error);
         }
         Ok(Port {
             number,
-            active: attributes.state == ibv_port_state::IBV_PORT_ACTIVE,
-            infiniband: attributes.link_layer != IBV_LINK_LAYER_ETHERNET,
+            active,
+            infiniband,
             // `ibv_mtu` encodes 256 bytes as 1, 512 as 2, and so on.
             mtu: 128u32.checked_shl(attributes.active_mtu).unwrap_or(0),
             gids,
         })
+    }
+
+    fn gid(&self, port: u8, index: u32) -> io::Result<Option<Gid>> {
+        let mut entry = MaybeUninit::<ibv_gid_entry>::zeroed();
+        // SAFETY: `self` keeps the context open, and `entry` is writable.
+        errno(unsafe { ibv_query_gid_ex(self.0.as_ptr(), port.into(), index, entry.as_mut_ptr(), 0) })?;
+        // SAFETY: the struct was zeroed and holds only integers, for which every bit pattern is valid.
+        let entry = unsafe { entry.assume_init() };
+        let kind = match entry.gid_type {
+            IBV_GID_TYPE_ROCE_V1 => GidKind::RoceV1,
+            IBV_GID_TYPE_ROCE_V2 => GidKind::RoceV2,
+            _ => GidKind::InfiniBand,
+        };
+        // SAFETY: both members of the union cover the same 16 initialized bytes, and any bytes are a valid `raw`.
+        Ok(Some(Gid { index, bytes: unsafe { entry.gid.raw }, kind }))
+    }
+
+    /// For rdma-core before version 32, where only sysfs has a GID's type.
+    fn legacy_gid(&self, device: &str, port: u8, index: u32, infiniband: bool) -> io::Result<Option<Gid>> {
+        let mut gid = ibv_gid { raw: [0; 16] };
+        // SAFETY: `self` keeps the context open, and `gid` is writable.
+        errno(unsafe { ibv_query_gid(self.0.as_ptr(), port, index as i32, &mut gid) })?;
+        // SAFETY: both members of the union cover the same 16 initialized bytes, and any bytes are a valid `raw`.
+        let bytes = unsafe { gid.raw };
+        // An unused InfiniBand entry has the subnet's prefix.
+        if bytes == [0; 16] || (infiniband && bytes[8..] == [0; 8]) {
+            return Ok(None);
+        }
+        let kind = match std::fs::read(format!(
+            "/sys/class/infiniband/{device}/ports/{port}/gid_attrs/types/{index}"
+        )) {
+            _ if infiniband => GidKind::InfiniBand,
+            Ok(kind) if kind.starts_with(b"RoCE v2") => GidKind::RoceV2,
+            Ok(_) => GidKind::RoceV1,
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Gid { index, bytes, kind }))
     }
 }
 

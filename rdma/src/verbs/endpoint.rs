@@ -8,13 +8,15 @@ use rustix::process::{Resource, getrlimit};
 
 use super::cm::Id;
 use super::device::device_attributes;
-use super::events;
-use super::queue::{Parts, READ_BUFFER_WORDS, RECEIVES, SEND_DEPTH, STAGING_WORDS};
+use super::direct;
+use super::queue::{Parts, READ_BUFFER_WORDS, RECEIVES, Receives, SEND_DEPTH, STAGING_WORDS};
 use super::queue_pair::{CompletionChannel, CompletionQueue, Domain, Limits, QueuePair, Registration, Usage};
 use super::timeouts::Timeouts;
 use crate::error::LinkError;
 use crate::export::{Access, Export};
 use crate::region::{Region, RegionError};
+
+const SOFT_ROCE_VENDOR: u32 = 0xff_ffff;
 
 /// One side of a link, before it connects. Its receives are already posted, so the peer's first doorbell finds one.
 pub(super) struct Endpoint {
@@ -30,11 +32,10 @@ impl Endpoint {
     /// Allocates the resources on the device of `id`, which must be bound but not yet connected.
     pub(super) fn new(id: Id, exports: &[Export], lease: Duration) -> Result<Endpoint, LinkError> {
         let failed = |doing| LinkError::io::<io::Error>(doing);
-        if let Err(error) = events::monitor(&id) {
-            tracing::warn!(%error, "cannot read the RDMA device's events");
-        }
         let device = device_attributes(&id).map_err(failed("query the RDMA device"))?;
-        let timeouts = Timeouts::new(lease, device.local_ca_ack_delay);
+        let timeouts =
+            if device.vendor_id == SOFT_ROCE_VENDOR { Timeouts::for_soft_roce } else { Timeouts::new };
+        let timeouts = timeouts(lease, device.local_ca_ack_delay);
         tracing::debug!(?timeouts, "RDMA timeouts chosen");
         id.set_ack_timeout(timeouts.ack_exponent).map_err(failed("set the RDMA acknowledgement timeout"))?;
         let id = Arc::new(id);
@@ -57,7 +58,8 @@ impl Endpoint {
             })
             .collect::<Result<_, _>>()?;
         let staging = register(&domain, private("rdma-staging", STAGING_WORDS)?, Usage::Source)?;
-        let read_buffer = register(&domain, private("rdma-landing", READ_BUFFER_WORDS)?, Usage::ReadBuffer)?;
+        let read_buffer = private("rdma-landing", READ_BUFFER_WORDS + direct::BUFFER_WORDS)?;
+        let read_buffer = Arc::new(register(&domain, read_buffer, Usage::ReadBuffer)?);
 
         let channel = CompletionChannel::new(id.clone()).map_err(failed("create a completion channel"))?;
         let channel = Arc::new(channel);
@@ -67,6 +69,7 @@ impl Endpoint {
         let pair = QueuePair::new(&domain, &sends, &receives, SEND_DEPTH, RECEIVES)
             .map_err(failed("create a queue pair"))?;
         pair.post_receives(RECEIVES as usize).map_err(failed("post receives"))?;
+        let receives = Arc::new(Receives::new(receives));
         let parts = Parts { pair, sends, receives, staging, read_buffer, overdue_after: timeouts.link / 2 };
         Ok(Endpoint { id, channel, registered, parts, limits })
     }

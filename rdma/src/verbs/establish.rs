@@ -157,7 +157,18 @@ impl Request {
 }
 
 /// A resolved route to a peer. [`link_with_lease`](super::link_with_lease) turns it into a connection.
-pub struct Route(pub(super) Id);
+pub struct Route {
+    pub(super) id: Id,
+    pub(super) is_embedded: bool,
+}
+
+impl Route {
+    /// For a link inside another program. It leaves the device's events to that program, and has queue pairs
+    /// for [direct reads](crate::Link::read_directly) if the peer supports them.
+    pub fn embedded(self) -> Route {
+        Route { is_embedded: true, ..self }
+    }
+}
 
 /// Resolves the route to a listener at `to`, from the local address `from` if given. Takes at most `timeout`.
 ///
@@ -207,7 +218,7 @@ fn resolve(
     }
     id.resolve_route(RESOLVE_TIMEOUT).map_err(CloseReason::io)?;
     await_event(&id, None, deadline, |event| matches!(event, Event::RouteResolved))?;
-    Ok(Route(id))
+    Ok(Route { id, is_embedded: false })
 }
 
 /// Waits until the connection is established. Fails early if the peer closes `stream`, the control connection.

@@ -3,7 +3,8 @@
 //! librdmacm opens each device once per process, so all links on it share one event queue. One thread per
 //! device reads it. The thread outlives the links, so that it also reports a port's recovery.
 //!
-//! Links do not depend on it: they learn of a failure from their completions and timeouts.
+//! Links do not depend on it: they learn of a failure from their completions and timeouts. An embedded replica
+//! starts none, because the events may be its application's.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,7 +20,13 @@ use super::establish::{readable, wait};
 static MONITORED: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
 /// Starts the thread for the device of `link`, unless it runs already.
-pub(super) fn monitor(link: &Id) -> io::Result<()> {
+pub(super) fn monitor(link: &Id) {
+    if let Err(error) = start(link) {
+        warn!(%error, "cannot read the RDMA device's events");
+    }
+}
+
+fn start(link: &Id) -> io::Result<()> {
     let context = link.context()?.addr().get();
     let mut monitored = MONITORED.lock();
     if monitored.contains(&context) {

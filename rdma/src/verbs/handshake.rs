@@ -12,6 +12,8 @@ use crate::export::{EXPORTS_MAX, Export, Extent};
 use crate::memory::WORD_BYTES;
 
 const WORDS: usize = announce::WORDS + 2 * EXPORTS_MAX;
+/// In place of the last remote key, which has only 32 bits. Releases up to 0.1.1 ignore the key of an unused export.
+const DIRECT_READS: u64 = 1 << 32;
 
 /// A peer's region, with its address and remote key.
 pub(super) struct Remote {
@@ -19,11 +21,12 @@ pub(super) struct Remote {
     pub(super) start: KeyedAddress,
 }
 
-/// Sends the announcement, and the address and remote key of each export.
+/// Sends the announcement, and the address and remote key of each export. `direct_reads` needs an unused export.
 pub(super) fn send_exports(
     stream: &Wire,
     exports: &[Export],
     registered: &[Registration],
+    direct_reads: bool,
     deadline: Instant,
 ) -> Result<(), LinkError> {
     let mut message = [0; WORDS];
@@ -32,20 +35,34 @@ pub(super) fn send_exports(
         let start = registration.remote();
         words.copy_from_slice(&[start.address, start.key.into()]);
     }
+    if direct_reads {
+        message[WORDS - 1] = DIRECT_READS;
+    }
+    send(stream, &message, deadline, "send the regions to the peer")
+}
+
+pub(super) fn send(
+    stream: &Wire,
+    message: &[u64],
+    deadline: Instant,
+    doing: &'static str,
+) -> Result<(), LinkError> {
     time_left(deadline)
         .and_then(|left| stream.socket().set_write_timeout(Some(left)))
         // The message fits in the socket buffer, so both sides can send first without a deadlock.
-        .and_then(|()| (&*stream).write_all(bytemuck::cast_slice(&message)))
-        .map_err(LinkError::of_stream("send the regions to the peer"))
+        .and_then(|()| (&*stream).write_all(bytemuck::cast_slice(message)))
+        .map_err(LinkError::of_stream(doing))
 }
 
-/// Receives and validates the peer's message.
-pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<Vec<Remote>, LinkError> {
-    let mut message = [0; WORDS];
+pub(super) fn receive<const N: usize>(
+    stream: &Wire,
+    deadline: Instant,
+    doing: &'static str,
+) -> Result<[u64; N], LinkError> {
+    let mut message = [0; N];
     let bytes: &mut [u8] = bytemuck::cast_slice_mut(&mut message);
     let mut filled = 0;
     while filled < bytes.len() {
-        let doing = "receive the peer's regions";
         let left = time_left(deadline).map_err(LinkError::of_stream(doing))?;
         stream.socket().set_read_timeout(Some(left)).map_err(LinkError::of_stream(doing))?;
         match (&*stream).read(&mut bytes[filled..]) {
@@ -55,6 +72,12 @@ pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<Vec<Re
             Err(e) => return Err(LinkError::of_stream(doing)(e)),
         }
     }
+    Ok(message)
+}
+
+/// Receives and validates the peer's message. Returns its regions, and whether it agrees to direct reads.
+pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<(Vec<Remote>, bool), LinkError> {
+    let message: [u64; WORDS] = receive(stream, deadline, "receive the peer's regions")?;
     let (announced, addresses) = message.split_at(announce::WORDS);
     let announced = announced.try_into().expect("the slice has the announcement's length");
     let extents = announce::decode(announced)?;
@@ -67,5 +90,5 @@ pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<Vec<Re
             _ => Err(crate::error::Violation::Extent { region: extent.id }.into()),
         }
     });
-    remotes.collect()
+    Ok((remotes.collect::<Result<_, LinkError>>()?, message[WORDS - 1] == DIRECT_READS))
 }

@@ -17,6 +17,7 @@
 //! the writer. A doorbell over TCP could overtake the data.
 
 mod chain;
+mod receives;
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,6 +35,7 @@ use crate::LinkStats;
 use crate::error::{CloseReason, LinkError, Violation};
 use crate::export::{Access, EXPORTS_MAX, Export};
 pub(super) use chain::Operation;
+pub(super) use receives::Receives;
 
 /// The send queue's capacity, in requests.
 pub(super) const SEND_DEPTH: u32 = 256;
@@ -60,7 +62,7 @@ const SIGNAL_EVERY_WORDS: u64 = STAGING_WORDS as u64 / 4;
 /// The maximum number of reads that wait for a slot.
 pub(super) const READS_MAX: usize = 4096;
 /// The distance between read slots: one cache line.
-const SLOT_WORDS: usize = 8;
+pub(super) const SLOT_WORDS: usize = 8;
 /// The size of the buffer into which the NIC writes the results of reads.
 pub(super) const READ_BUFFER_WORDS: usize = SLOT_WORDS * READS_POSTED_MAX as usize;
 
@@ -82,9 +84,9 @@ pub(super) struct Queue {
     /// The number of posted receives whose completions have not been polled.
     posted_receives: usize,
     sends: Arc<CompletionQueue>,
-    receives: Arc<CompletionQueue>,
+    receives: Arc<Receives>,
     staging: Registration,
-    read_buffer: Registration,
+    read_buffer: Arc<Registration>,
     /// Memory that transfers read in place.
     sources: Vec<Registration>,
     /// The value of `posted` after the last request that reads in place.
@@ -150,9 +152,9 @@ struct WaitingRead {
 pub(super) struct Parts {
     pub(super) pair: QueuePair,
     pub(super) sends: Arc<CompletionQueue>,
-    pub(super) receives: Arc<CompletionQueue>,
+    pub(super) receives: Arc<Receives>,
     pub(super) staging: Registration,
-    pub(super) read_buffer: Registration,
+    pub(super) read_buffer: Arc<Registration>,
     pub(super) overdue_after: Duration,
 }
 
@@ -239,22 +241,23 @@ impl Queue {
         self.sends.arm(false).map_err(CloseReason::io)
     }
 
-    /// One iteration of the link's thread. Polls each completion queue after arming it, so no completion is missed.
-    /// Returns a bit mask of the exports whose doorbells the peer rang.
-    pub(super) fn handle_events(&mut self, exports: &[Export]) -> Result<u32, CloseReason> {
-        if self.pair.is_none() {
-            return Ok(0);
+    /// Returns a bit mask of the exports whose doorbells the peer rang. If `arms`, the next wakes the link's thread.
+    pub(super) fn take_doorbells(&mut self, exports: &[Export], arms: bool) -> Result<u32, CloseReason> {
+        if arms {
+            self.receives.queue.arm(true).map_err(CloseReason::io)?;
         }
-        self.receives.arm(true).map_err(CloseReason::io)?;
         // A failure flushes both queues. If a send caused it, that send's completion has the real cause.
         let rung = self.take_receives(exports).or_else(|why| self.take_completions().and(Err(why)))?;
-        self.progress()?;
+        self.progress().map(|()| rung)
+    }
+
+    /// Arms the send queue for the link's thread. Polls it afterwards, so no completion is missed.
+    pub(super) fn arm_sends(&mut self) -> Result<(), CloseReason> {
         let waited_for = self.sleepers > 0 || self.due() || self.signaled.iter().any(|s| s.read.is_some());
         self.send_events_enabled &= waited_for;
         // Arming for solicited events only still reports failed sends.
         self.sends.arm(!self.send_events_enabled).map_err(CloseReason::io)?;
-        self.progress()?;
-        Ok(rung)
+        self.progress()
     }
 
     /// Revokes the peer's access, and calls `revoked` once no remote write can land. Returns the unfinished reads.
@@ -315,7 +318,7 @@ impl Queue {
         debug_assert!(self.posted - self.completed <= u64::from(SEND_DEPTH), "the send queue is not overrun");
         self.stats.sends += u64::from(!chain.is_empty());
         match &self.pair {
-            Some(pair) => pair.post(chain).map_err(CloseReason::io),
+            Some(pair) => pair.post::<CHAIN_MAX>(chain).map_err(CloseReason::io),
             None => Err(CloseReason::Here),
         }
     }
@@ -375,11 +378,12 @@ impl Queue {
     /// Posts due requests until the send queue is full.
     fn post_due(&mut self) -> Result<(), CloseReason> {
         while self.due() && self.free() > 0 {
-            let mut chain = Vec::with_capacity(CHAIN_MAX);
-            while self.due() && self.free() > 0 && chain.len() < CHAIN_MAX {
-                chain.push(self.next_due());
+            let (mut chain, mut len) = ([WorkRequest::UNUSED; CHAIN_MAX], 0);
+            while self.due() && self.free() > 0 && len < CHAIN_MAX {
+                chain[len] = self.next_due();
+                len += 1;
             }
-            self.post(&chain)?;
+            self.post(&chain[..len])?;
         }
         Ok(())
     }
@@ -430,7 +434,7 @@ impl Queue {
                 pair.post_receives(count).map_err(CloseReason::io)?;
                 self.posted_receives += count;
             }
-            if count < POLL_MAX {
+            if count == 0 {
                 return Ok(rung);
             }
         }

@@ -5,12 +5,14 @@
 //! safe whatever the request contains.
 #![allow(unsafe_code)]
 
+mod sibling;
+
 use std::io;
 use std::mem::{self, MaybeUninit};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use rdma_sys::*;
 use rustix::fs::OFlags;
@@ -188,6 +190,8 @@ impl KeyedAddress {
 /// Becomes readable when an armed completion queue has an event.
 pub(super) struct CompletionChannel {
     channel: NonNull<ibv_comp_channel>,
+    /// The interrupt vector of its completion queues. Links take turns, so that no one CPU gets all interrupts.
+    vector: u32,
     id: Arc<Id>,
 }
 
@@ -198,25 +202,28 @@ unsafe impl Sync for CompletionChannel {}
 
 impl CompletionChannel {
     pub(super) fn new(id: Arc<Id>) -> io::Result<CompletionChannel> {
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        // SAFETY: the context is open as long as the id lives, and the field does not change.
+        let vectors = unsafe { (*id.context()?.as_ptr()).num_comp_vectors }.max(1) as u32;
+        let vector = CREATED.fetch_add(1, Ordering::Relaxed).wrapping_add(std::process::id()) % vectors;
         // SAFETY: the context is open as long as the id lives, and the `CompletionChannel` keeps the id.
         let channel = non_null(unsafe { ibv_create_comp_channel(id.context()?.as_ptr()) })?;
-        let channel = CompletionChannel { channel, id };
+        let channel = CompletionChannel { channel, vector, id };
         rustix::fs::fcntl_setfl(&channel, OFlags::NONBLOCK)?;
         Ok(channel)
     }
 
-    /// Drains and acknowledges the pending events, without blocking.
-    pub(super) fn take_events(&self) -> io::Result<()> {
-        loop {
-            let (mut cq, mut context) = (ptr::null_mut(), ptr::null_mut());
-            // SAFETY: `self` owns the channel, and both out-parameters are writable.
-            match check(unsafe { ibv_get_cq_event(self.channel.as_ptr(), &mut cq, &mut context) }) {
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                other => other?,
-            }
-            // SAFETY: `cq` is still valid, because `ibv_destroy_cq` blocks until this event is acknowledged.
-            unsafe { ibv_ack_cq_events(cq, 1) };
+    /// Takes and acknowledges one event, if there is any. The channel stays readable while there are more.
+    pub(super) fn take_event(&self) -> io::Result<()> {
+        let (mut cq, mut context) = (ptr::null_mut(), ptr::null_mut());
+        // SAFETY: `self` owns the channel, and both out-parameters are writable.
+        match check(unsafe { ibv_get_cq_event(self.channel.as_ptr(), &mut cq, &mut context) }) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+            other => other?,
         }
+        // SAFETY: `cq` is still valid, because `ibv_destroy_cq` blocks until this event is acknowledged.
+        unsafe { ibv_ack_cq_events(cq, 1) };
+        Ok(())
     }
 }
 
@@ -288,18 +295,18 @@ impl CompletionQueue {
                 depth as i32,
                 ptr::null_mut(),
                 channel.channel.as_ptr(),
-                0,
+                channel.vector as i32,
             )
         })?;
         Ok(CompletionQueue { cq, _channel: channel.clone() })
     }
 
     /// Moves completions into `into`, oldest first, and returns their number.
-    pub(super) fn poll(&self, into: &mut [Completion; POLL_MAX]) -> io::Result<usize> {
+    pub(super) fn poll<const N: usize>(&self, into: &mut [Completion; N]) -> io::Result<usize> {
         // SAFETY: `ibv_wc` holds only integers, for which zero is valid.
-        let mut polled: [ibv_wc; POLL_MAX] = unsafe { mem::zeroed() };
-        // SAFETY: `self` owns the queue, and the array has the `POLL_MAX` entries that the call may write.
-        let count = unsafe { ibv_poll_cq(self.cq.as_ptr(), POLL_MAX as i32, polled.as_mut_ptr()) };
+        let mut polled: [ibv_wc; N] = unsafe { mem::zeroed() };
+        // SAFETY: `self` owns the queue, and the array has the `N` entries that the call may write.
+        let count = unsafe { ibv_poll_cq(self.cq.as_ptr(), N as i32, polled.as_mut_ptr()) };
         let count = usize::try_from(count).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
         for (into, polled) in into.iter_mut().zip(&polled[..count]) {
             // SAFETY: both members of the union are `u32`, and the array was zeroed, so the value is initialized.
@@ -320,7 +327,7 @@ impl CompletionQueue {
 impl Drop for CompletionQueue {
     fn drop(&mut self) {
         // SAFETY: `self` owns the queue. A queue pair holds an `Arc` of each of its queues, so none uses this one.
-        // `take_events` acknowledges every event that it reads.
+        // `take_event` acknowledges every event that it reads.
         log_release_error("completion queue", unsafe { ibv_destroy_cq(self.cq.as_ptr()) });
     }
 }
@@ -333,12 +340,20 @@ pub(super) struct WorkRequest<'a> {
     pub(super) work: Work<'a>,
 }
 
+impl WorkRequest<'_> {
+    /// Fills the unused part of a chain.
+    pub(super) const UNUSED: Self =
+        WorkRequest { number: 0, signaled: false, work: Work::Ring { immediate: 0 } };
+}
+
 #[derive(Clone, Copy)]
 pub(super) enum Work<'a> {
     /// Write from registered memory, which the NIC reads at any time until the request completes.
     Write { from: KeyedAddress, words: usize, to: KeyedAddress },
     /// Write words that are copied into the request.
     WriteInline { words: &'a [u64], to: KeyedAddress },
+    /// The same for shared memory. The copy of a word that changes meanwhile is arbitrary.
+    TransferInline { memory: &'a [AtomicU64], to: KeyedAddress },
     /// An empty WRITE WITH IMMEDIATE, which consumes one of the peer's receives and wakes its thread.
     Ring { immediate: u32 },
     /// Read one word into local registered memory.
@@ -350,9 +365,10 @@ pub(super) struct QueuePair {
     qp: NonNull<ibv_qp>,
     /// The maximum size of an inline write.
     pub(super) inline_bytes: usize,
-    id: Arc<Id>,
+    /// The id that owns it. `None` for a [sibling](QueuePair::sibling).
+    id: Option<Arc<Id>>,
     _queues: [Arc<CompletionQueue>; 2],
-    _domain: Arc<Domain>,
+    domain: Arc<Domain>,
 }
 
 // SAFETY: libibverbs does not tie a queue pair to a thread.
@@ -395,8 +411,8 @@ impl QueuePair {
                     // SAFETY: the id is valid, and this thread has just set `qp` through `rdma_create_qp`.
                     let qp = non_null(unsafe { (*id.as_ptr()).qp })?;
                     let inline_bytes = attributes.cap.max_inline_data.min(inline) as usize;
-                    let queues = [sends.clone(), receives.clone()];
-                    return Ok(QueuePair { qp, inline_bytes, id, _queues: queues, _domain: domain.clone() });
+                    let (id, queues) = (Some(id), [sends.clone(), receives.clone()]);
+                    return Ok(QueuePair { qp, inline_bytes, id, _queues: queues, domain: domain.clone() });
                 }
             }
         }
@@ -416,14 +432,14 @@ impl QueuePair {
         Ok(usize::from(unsafe { (*attributes.as_ptr()).max_rd_atomic }))
     }
 
-    /// Posts `requests`, [`CHAIN_MAX`] at most, in this order. On an error some of them may have been posted.
-    pub(super) fn post(&self, requests: &[WorkRequest<'_>]) -> io::Result<()> {
+    /// Posts `requests`, `N` at most, in this order. On an error some of them may have been posted.
+    pub(super) fn post<const N: usize>(&self, requests: &[WorkRequest<'_>]) -> io::Result<()> {
         if requests.is_empty() {
             return Ok(());
         }
         // SAFETY: `ibv_send_wr` holds only integers and raw pointers, for which zero is valid.
-        let mut chain: [ibv_send_wr; CHAIN_MAX] = unsafe { mem::zeroed() };
-        let mut pieces = [ibv_sge { addr: 0, length: 0, lkey: 0 }; CHAIN_MAX];
+        let mut chain: [ibv_send_wr; N] = unsafe { mem::zeroed() };
+        let mut pieces = [ibv_sge { addr: 0, length: 0, lkey: 0 }; N];
         let mut next = ptr::null_mut();
         for ((entry, piece), request) in
             chain[..requests.len()].iter_mut().zip(&mut pieces).zip(requests).rev()
@@ -432,15 +448,21 @@ impl QueuePair {
             if request.signaled {
                 flags |= ibv_send_flags::IBV_SEND_SIGNALED;
             }
+            // The provider casts an inline write's address back to a pointer, and reads the words through it.
+            let mut inline = |address: usize, words: usize, to| {
+                flags |= ibv_send_flags::IBV_SEND_INLINE;
+                let from = KeyedAddress { address: address as u64, key: 0 };
+                (ibv_wr_opcode::IBV_WR_RDMA_WRITE, to, Some((from, words * WORD_BYTES)))
+            };
             let (opcode, remote, local) = match request.work {
                 Work::Write { from, words, to } => {
                     (ibv_wr_opcode::IBV_WR_RDMA_WRITE, to, Some((from, words * WORD_BYTES)))
                 }
                 Work::WriteInline { words, to } => {
-                    flags |= ibv_send_flags::IBV_SEND_INLINE;
-                    // The provider casts this integer back to a pointer, and reads the words through it.
-                    let from = KeyedAddress { address: words.as_ptr().expose_provenance() as u64, key: 0 };
-                    (ibv_wr_opcode::IBV_WR_RDMA_WRITE, to, Some((from, size_of_val(words))))
+                    inline(words.as_ptr().expose_provenance(), words.len(), to)
+                }
+                Work::TransferInline { memory, to } => {
+                    inline(memory.as_ptr().expose_provenance(), memory.len(), to)
                 }
                 Work::Ring { immediate } => {
                     flags |= ibv_send_flags::IBV_SEND_SOLICITED;
@@ -497,9 +519,13 @@ impl QueuePair {
 
 impl Drop for QueuePair {
     fn drop(&mut self) {
-        // SAFETY: `self` keeps the id alive and is the only owner of its queue pair. The completion queues and the
-        // domain are released only afterwards.
-        unsafe { rdma_destroy_qp(self.id.as_ptr()) };
+        // The completion queues and the domain are released only afterwards.
+        match &self.id {
+            // SAFETY: `self` keeps the id alive and is the only owner of its queue pair.
+            Some(id) => unsafe { rdma_destroy_qp(id.as_ptr()) },
+            // SAFETY: `self` is the only owner of the queue pair, and no id refers to it.
+            None => log_release_error("queue pair", unsafe { ibv_destroy_qp(self.qp.as_ptr()) }),
+        }
     }
 }
 

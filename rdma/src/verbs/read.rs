@@ -10,14 +10,14 @@ use crate::poll_result;
 
 /// Bounds on how long a read busy-polls. The measured latency includes wake-ups, so without a minimum it could stay too
 /// high for polling ever to resume.
-const SPIN_MAX: Duration = Duration::from_micros(100);
+pub(super) const SPIN_MAX: Duration = Duration::from_micros(100);
 const SPIN_MIN: Duration = Duration::from_micros(5);
 
 /// The future of a verbs read.
 ///
 /// A NIC responds in a few microseconds, faster than a thread wakes. The first poll therefore spins for twice the
 /// average read latency, or only for [`SPIN_MIN`] if that latency exceeds [`SPIN_MAX`]. After that, the link's thread
-/// delivers the result.
+/// delivers the result. With busy polling, it spins for at least that time.
 pub(crate) struct ReadInFlight {
     shared: Weak<Shared>,
     receiver: oneshot::Receiver<Result<u64, LinkError>>,
@@ -66,7 +66,10 @@ impl ReadInFlight {
             if round_trip <= SPIN_MAX {
                 limit = (round_trip * 2).clamp(SPIN_MIN, SPIN_MAX);
             }
-            if !self.receiver.is_empty() || self.receiver.is_terminated() || start.elapsed() >= limit {
+            if !self.receiver.is_empty()
+                || self.receiver.is_terminated()
+                || start.elapsed() >= limit.max(shared.busy_poll())
+            {
                 return;
             }
             std::hint::spin_loop();

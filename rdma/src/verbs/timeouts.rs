@@ -34,13 +34,24 @@ impl Timeouts {
     /// The timeouts for a cluster's `lease`, on a device whose `local_ca_ack_delay` is `ack_delay`.
     ///
     /// The link timeout is 8 times the device's ACK delay, but at most 4 leases, and never less than 600 ms.
-    /// The ACK timeout is the device's delay, lowered until 7 attempts fit into that limit, but at least 67
-    /// ms. A longer lease does not raise it further, because one lost packet stalls the link for that long.
+    ///
+    /// A lost packet that no other follows stalls the link for the ACK timeout, which ConnectX firmware doubles. The
+    /// ACK timeout is therefore the device's delay, lowered until that stall is at most a third of the lease, but at
+    /// least 67 ms. A replica's epoch lease outlasts a stall of half a lease.
     pub fn new(lease: Duration, ack_delay: u8) -> Timeouts {
+        Timeouts::with_stall(lease, ack_delay, 2)
+    }
+
+    /// Like [`Timeouts::new`], for a device that retransmits on time.
+    pub fn for_soft_roce(lease: Duration, ack_delay: u8) -> Timeouts {
+        Timeouts::with_stall(lease, ack_delay, 1)
+    }
+
+    fn with_stall(lease: Duration, ack_delay: u8, ack_timeouts: u32) -> Timeouts {
         let limit = lease.saturating_mul(LINK_LEASES_MAX).max(LINK_MIN);
         let attempts = u32::from(RETRIES) + 1;
         let device = ack_delay.clamp(ACK_EXPONENT_MIN, ACK_EXPONENT_MAX);
-        let fits = |exponent: &u8| ack_timeout(*exponent) * attempts <= limit;
+        let fits = |exponent: &u8| ack_timeout(*exponent) * ack_timeouts <= lease / 3;
         let ack_exponent = (ACK_EXPONENT_MIN..=device).rfind(fits).unwrap_or(ACK_EXPONENT_MIN);
         // A device may raise the ACK timeout to its own delay, so the link timeout is based on that. Allowing for one
         // extra attempt lets the device report a failure before the link times out.

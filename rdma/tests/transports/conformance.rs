@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::common::{Connect, DEADLINE, value, wait_for};
-use headwater_rdma::{Access, BELL_WORDS, CloseReason, Export, Link, LinkError, Post, Region, Transport};
+use headwater_rdma::{
+    Access, BELL_WORDS, CloseReason, Export, Link, LinkError, Poller, Post, Region, Transport,
+};
 
 /// The region that a peer may write.
 const LOG: u32 = 1;
@@ -281,6 +283,38 @@ fn no_wake_up_is_lost(connect: Connect) {
     let _links = (server.join().unwrap(), other.join().unwrap());
 }
 
+fn a_poller_gets_doorbells_before_and_after_it_falls_asleep(connect: Connect) {
+    // More doorbells than a verbs link has credits.
+    const ROUNDS: u64 = 150;
+    let log = log(64);
+    let (owner, writer) = connect(vec![log.clone()], vec![]);
+    let (region, received) = (&*log.region, AtomicUsize::new(0));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut poller = Poller::new(&*owner, region, Duration::from_millis(20));
+            for round in 1..=ROUNDS {
+                let (seen, start) = (region.rings(), Instant::now());
+                poller.stepped(round);
+                received.store(round as usize, Ordering::SeqCst);
+                while region.rings() == seen {
+                    poller.wait(seen, DEADLINE);
+                    assert!(start.elapsed() < DEADLINE, "round {round}: a doorbell was lost");
+                }
+            }
+        });
+        for round in 1..=ROUNDS {
+            wait_for("the poller", || received.load(Ordering::SeqCst) == round as usize);
+            if round % 70 == 0 {
+                wait_for("the poller sleeps", || region.words()[1].load(Ordering::SeqCst) == 1);
+            }
+            writer.ring(LOG).unwrap();
+        }
+    });
+    let seen = region.rings();
+    writer.ring(LOG).unwrap();
+    wait_for("a doorbell after the poller's end", || region.rings() != seen);
+}
+
 /// Sleeps on `region` until `link` is closed.
 fn sleep_until_closed(region: &Region, link: &dyn Link) {
     loop {
@@ -438,6 +472,7 @@ conformance! {
     access_outside_the_exports_is_refused_without_effect
     a_doorbell_wakes_the_sleeper_after_earlier_writes
     no_wake_up_is_lost
+    a_poller_gets_doorbells_before_and_after_it_falls_asleep
     a_disconnection_wakes_the_sleeping_owner
     close_wakes_the_sleeping_owner
     operations_fail_after_close

@@ -2,6 +2,7 @@
 
 #![cfg(feature = "verbs")]
 
+mod direct;
 pub(crate) mod failures;
 mod peer;
 mod two_processes;
@@ -55,6 +56,23 @@ fn missing_rdma_support_is_reported() {
 
 mod needs_devices {
     use super::*;
+
+    #[test]
+    #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+    fn an_older_library_gives_the_same_devices() {
+        verbs::protect_from_forks();
+        let devices = format!("{:?}", verbs::devices().unwrap());
+        if let Ok(expected) = std::env::var("TEST_DEVICES") {
+            return assert_eq!(devices, expected);
+        }
+        // A copy of this program looks up the newer functions under names that the library lacks.
+        let script = r#"LC_ALL=C sed -E 's/(_query_gid_e|_is_fork_initialize).\x00/\1_\x00/g' "$0" >copy &&
+            ! cmp -s "$0" copy && chmod +x copy && ./copy --ignored an_older_library"#;
+        let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+        command.args(["-c", script]).arg(std::env::current_exe().unwrap());
+        let output = command.current_dir(&dir).env("TEST_DEVICES", devices).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
 
     #[test]
     #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]

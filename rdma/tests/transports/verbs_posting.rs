@@ -5,9 +5,9 @@
 mod verbs {
     use std::os::unix::process::CommandExt as _;
     use std::process::Command;
-    use std::sync::atomic::Ordering;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
-    use headwater_rdma::{Access, BELL_WORDS, Export, LinkError, Post, Region, Source, Transfer};
+    use headwater_rdma::{Access, BELL_WORDS, Export, Link, LinkError, Post, Region, Source, Transfer};
 
     use crate::common::{self, wait_for};
 
@@ -20,6 +20,15 @@ mod verbs {
     #[test]
     #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
     fn small_writes_are_inline_and_larger_ones_staged() {
+        assert_small_are_inline(|link, at, words| link.write(LOG, at, words).unwrap());
+        assert_small_are_inline(|link, at, words| {
+            let memory = Vec::from_iter(words.iter().map(|word| AtomicU64::new(*word)));
+            let id = link.transfer(Transfer::new(Source::Memory(&memory), LOG, at), &[], &mut Vec::new());
+            assert!(link.is_complete(id.unwrap()).unwrap());
+        });
+    }
+
+    fn assert_small_are_inline(write: impl Fn(&dyn Link, usize, &[u64])) {
         const SIZES: usize = 40;
         let log = log(SIZES * SIZES);
         let (_owner, link) = common::verbs(vec![log.clone()], vec![]);
@@ -27,7 +36,7 @@ mod verbs {
         for size in 1..=SIZES {
             let before = link.stats();
             buffer.fill(size as u64);
-            link.write(LOG, BELL_WORDS + (size - 1) * SIZES, &buffer[..size]).unwrap();
+            write(&*link, BELL_WORDS + (size - 1) * SIZES, &buffer[..size]);
             // Both paths have copied the words by now.
             std::hint::black_box(&mut buffer).fill(u64::MAX);
             let after = link.stats();

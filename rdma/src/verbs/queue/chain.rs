@@ -27,8 +27,7 @@ impl Queue {
         operations: &mut Peekable<impl Iterator<Item = Operation<'a>>>,
     ) -> Result<(), CloseReason> {
         self.progress()?;
-        let unused = WorkRequest { number: 0, signaled: false, work: Work::Ring { immediate: 0 } };
-        let (mut chain, mut len) = ([unused; CHAIN_MAX], 0);
+        let (mut chain, mut len) = ([WorkRequest::UNUSED; CHAIN_MAX], 0);
         while len < CHAIN_MAX
             && let Some(operation) = operations.peek_mut()
         {
@@ -118,9 +117,13 @@ impl Queue {
         self.request(Work::Ring { immediate: index as u32 }, None)
     }
 
+    fn fits_inline(&self, bytes: usize) -> bool {
+        self.pair.as_ref().is_some_and(|pair| bytes <= pair.inline_bytes)
+    }
+
     /// A write of `words`: inline if they fit, otherwise from a copy in the staging memory.
     fn stage<'a>(&mut self, to: KeyedAddress, words: &'a [u64]) -> Work<'a> {
-        if size_of_val(words) <= self.pair.as_ref().map_or(0, |pair| pair.inline_bytes) {
+        if self.fits_inline(size_of_val(words)) {
             self.stats.inline_writes += 1;
             return Work::WriteInline { words, to };
         }
@@ -129,8 +132,12 @@ impl Queue {
         Work::Write { from, words: words.len(), to }
     }
 
-    /// The request for a write of `memory`: in place if it is registered, otherwise from a copy.
-    fn transfer(&mut self, to: KeyedAddress, memory: &[AtomicU64]) -> WorkRequest<'static> {
+    /// The request for a write of `memory`: inline if it fits, in place if it is registered, otherwise from a copy.
+    fn transfer<'a>(&mut self, to: KeyedAddress, memory: &'a [AtomicU64]) -> WorkRequest<'a> {
+        if self.fits_inline(size_of_val(memory)) {
+            self.stats.inline_writes += 1;
+            return self.request(Work::TransferInline { memory, to }, None);
+        }
         let words = memory.len();
         let Some(from) = self.sources.iter().find_map(|source| source.locate(memory)) else {
             let (staging, from) = self.allocate(words);

@@ -8,10 +8,11 @@ use headwater_rdma::verbs::Timeouts;
 fn the_values_in_the_manual() {
     for (lease_ms, ack_delay, expected) in [
         (500, 0, (14, 600)),
-        (500, 15, (15, 1073)),
-        (500, 16, (16, 2000)),
+        (500, 15, (14, 1073)),
+        (500, 16, (14, 2000)),
+        (1000, 16, (15, 2147)),
         (60_000, 16, (16, 2147)),
-        (250, 16, (15, 1000)),
+        (250, 16, (14, 1000)),
         (20, 16, (14, 600)),
         // `verbs::link` has no lease.
         (0, 31, (14, 600)),
@@ -32,6 +33,8 @@ fn a_link_outlasts_its_retransmissions_but_not_four_leases() {
     {
         let Timeouts { ack_exponent, link, .. } = Timeouts::new(lease, ack_delay);
         let floor = Duration::from_millis(600);
+        let stall = Duration::from_nanos(2 * (4096 << ack_exponent));
+        assert!(ack_exponent == 14 || stall < lease / 2, "{lease:?}, {ack_delay}");
         assert!((14..=ack_delay.clamp(14, 31)).contains(&ack_exponent), "{lease:?}, {ack_delay}");
         assert!(
             link >= floor.max(Duration::from_nanos(7 * (4096 << ack_exponent))),
