@@ -170,6 +170,7 @@ pub fn run(
         peer,
         transport: config.transport,
         rdma_tos: host.rdma_tos(),
+        busy_poll: host.busy_poll(),
         read_lease,
         durable,
         archive,

@@ -2,6 +2,7 @@
 
 mod reads;
 
+use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -84,6 +85,10 @@ impl Service for Ro {
 
     fn defers_strong_reads(&self, arrival: Instant) -> bool {
         self.state.needs_fetch(arrival)
+    }
+
+    fn next_fetch(&self) -> Option<NonZero<u64>> {
+        Some(self.state.next_fetch())
     }
 
     fn prefetch(

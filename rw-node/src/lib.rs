@@ -220,6 +220,7 @@ pub fn run_epoch(
         pending_links,
         verbs,
         rdma_tos: host.rdma_tos(),
+        busy_poll: host.busy_poll(),
         members,
         promised_max: Default::default(),
         refused_history: Default::default(),

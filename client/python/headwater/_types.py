@@ -136,6 +136,8 @@ class ReplicaOptions:
     """Its name in the cluster's status."""
     rdma: str = "auto"
     rdma_tos: int | None = None
+    busy_poll: float = 0.0
+    """How many seconds its thread polls for the next record before it sleeps, up to 1. That takes a core."""
 
 
 @dataclass(slots=True)

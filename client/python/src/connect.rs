@@ -1,6 +1,7 @@
 //! Converts the options of `connect`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use headwater_client::{Identity, ReadFrom};
 use headwater_embedded::{Choice, ReplicaOptions};
@@ -63,6 +64,7 @@ struct Replica {
     name: Option<String>,
     rdma: String,
     rdma_tos: Option<u8>,
+    busy_poll: f64,
 }
 
 impl Replica {
@@ -84,6 +86,8 @@ impl Replica {
         options.name = self.name.unwrap_or(options.name);
         options.rdma = self.rdma;
         options.rdma_tos = self.rdma_tos;
+        options.busy_poll = Duration::try_from_secs_f64(self.busy_poll)
+            .map_err(|_| invalid(format!("`busy_poll` must be 0 to 1 seconds, not {}", self.busy_poll)))?;
         Ok(options)
     }
 }

@@ -1,5 +1,6 @@
 //! State that belongs to one process. A forked child lacks its parent's threads, and shares its sockets.
 
+use headwater_embedded::{detect_forks, forks};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
@@ -8,7 +9,7 @@ use crate::errors::ClosedError;
 
 /// A process and its runtime, which is never shut down.
 pub(crate) struct Process {
-    id: u32,
+    forks: u64,
     pub(crate) runtime: Runtime,
 }
 
@@ -19,16 +20,17 @@ impl Process {
         if let Some(process) = latest.filter(|process| process.is_current()) {
             return Ok(process);
         }
+        detect_forks()?;
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("headwater-client")
             .enable_all()
             .build()?;
-        Ok(latest.insert(Box::leak(Box::new(Process { id: std::process::id(), runtime }))))
+        Ok(latest.insert(Box::leak(Box::new(Process { forks: forks(), runtime }))))
     }
 
     pub(crate) fn is_current(&self) -> bool {
-        self.id == std::process::id()
+        self.forks == forks()
     }
 
     pub(crate) fn check(&self) -> PyResult<()> {

@@ -206,6 +206,8 @@ def test_a_replica_serves_its_prefixes(cluster, client, prefix, transport, lease
         (lambda c: c.connect([], tls_ca="missing.pem"), ValueError, "missing.pem"),
         (lambda c: c.connect([], replica=hw.ReplicaOptions(prefixes="a/")), TypeError, "prefixes"),
         (lambda c: c.connect([], replica=hw.ReplicaOptions(newest=0)), ValueError, "newest"),
+        (lambda c: c.connect([], replica=hw.ReplicaOptions(busy_poll=-1)), ValueError, "busy_poll"),
+        (lambda c: c.connect([], replica=hw.ReplicaOptions(busy_poll=2)), ValueError, "busy_poll"),
     ],
 )
 def test_bad_arguments_are_named(client, call, error, message):

@@ -56,6 +56,9 @@ pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Unavailable> {
 /// A route to one of the RW's RDMA addresses, or why there is none.
 pub(crate) fn route(peer: &Peer, welcome: &Welcome, tos: Option<u8>) -> Result<Route, Unavailable> {
     let not_configured = |why: String| Unavailable::NotConfigured(Transport::Verbs, why);
+    if peer.hello.is_embedded() && peer.rdma_device().is_ok() && !welcome.verbs.is_empty() {
+        verbs::protect_from_forks();
+    }
     let inventory = verbs::discover().map_err(|unavailable| not_configured(unavailable.to_string()))?;
     let device = peer.rdma_device().map_err(not_configured)?;
     // The address by which this node knows the RW indicates the network that the operator meant.
@@ -63,7 +66,7 @@ pub(crate) fn route(peer: &Peer, welcome: &Welcome, tos: Option<u8>) -> Result<R
     let routes = inventory.routes(device, &welcome.verbs, preferred);
     let routes = routes.map_err(|unavailable| not_configured(unavailable.to_string()))?;
     let mut failure = not_configured(match welcome.verbs.first() {
-        None => format!("the RW offers no RDMA address: {}", welcome.no_verbs),
+        None => no_offer(welcome),
         Some(offered) => format!("this node has no RDMA address of the same IP version as {}", offered.ip()),
     });
     let deadline = Instant::now() + ROUTES_MAX;
@@ -73,11 +76,16 @@ pub(crate) fn route(peer: &Peer, welcome: &Welcome, tos: Option<u8>) -> Result<R
             break;
         }
         match verbs::route_with_tos(to, from, tos, ROUTE_MAX.min(left)) {
+            Ok(route) if peer.hello.is_embedded() => return Ok(route.embedded()),
             Ok(route) => return Ok(route),
             Err(error) => failure = AttachError::link(&to.to_string())(error).into(),
         }
     }
     Err(failure)
+}
+
+pub(crate) fn no_offer(welcome: &Welcome) -> String {
+    format!("the RW offers no RDMA address: {}", welcome.no_verbs)
 }
 
 pub(crate) fn name(transport: Transport) -> &'static str {

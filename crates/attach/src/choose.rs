@@ -13,7 +13,7 @@ use headwater_rdma::{Access, Export, Link, Region, shm, tcp};
 use serde::{Deserialize, Serialize};
 
 use crate::Peer;
-use crate::availability::{Unavailable, name, route, shm_socket};
+use crate::availability::{Unavailable, name, no_offer, route, shm_socket};
 use crate::error::AttachError;
 use crate::handshake::{Handshake, connect_tcp, connect_unix, join};
 use crate::probe::probe_with_tos;
@@ -162,6 +162,9 @@ fn attach_verbs(
 ) -> Result<Established, Unavailable> {
     let route = route(peer, welcome, tos)?;
     let mut handshake = connect_tcp(peer)?;
+    if handshake.welcome.verbs.is_empty() {
+        return Err(Unavailable::NotConfigured(Transport::Verbs, no_offer(&handshake.welcome)));
+    }
     let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
     let (token, keeps) = handshake.request_link(attach_request(Transport::Verbs, position, why))?;
     let lease = handshake.welcome.lease();

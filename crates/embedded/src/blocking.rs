@@ -5,14 +5,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::FutureExt;
 use headwater_client::{
     Bytes, Client, ClientError, Consistency, Entry, Lsn, Options, PrefixCursor, PrefixEvent,
     PrefixWatchError, Seqno, ShardName,
 };
 use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Builder;
-use tokio::time::timeout;
 
 use crate::executor::{Executor, OwnedRuntime};
 use crate::fork::ProcessLocal;
@@ -105,16 +103,9 @@ impl Inner {
         &self,
         read: R,
         consistency: Consistency,
-        mut route: Route<R::Result>,
+        route: Route<R::Result>,
     ) -> Result<R::Result, ClientError> {
         let (session, began) = (&self.session, Instant::now());
-        if matches!(route, Route::Wait) && consistency == Consistency::Strong {
-            // The first poll of an RDMA READ waits for about one round trip.
-            route = session.by_rdma(read, |mut fetch, limit| match (&mut fetch).now_or_never() {
-                Some(value) => value.ok(),
-                None => self.readers.block_on(async { timeout(limit, fetch).await.ok()?.ok() }),
-            });
-        }
         let local = match route {
             Route::Served(output) => Some(output),
             Route::Wait => self.readers.block_on(session.after_waiting(read, consistency, began)),

@@ -258,7 +258,8 @@ impl Driver {
             is_superseded || shared.is_stopped() || valid_at.elapsed() > welcome.lease() * SILENT_LEASES
         };
         let mut stream =
-            LogStream::new(&state, &upstream, &log_region, stand, welcome.ring_bytes, welcome.lease());
+            LogStream::new(&state, &upstream, &log_region, stand, welcome.ring_bytes, welcome.lease())
+                .with_busy_poll(shared.options.busy_poll);
         let end = stream.run(leaves, TransportProber::new(&self.peer, better, PROBE_INTERVAL));
 
         let (held, _, failed) = upstream.pipeline.close();

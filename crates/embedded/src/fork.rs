@@ -16,8 +16,14 @@ extern "C" fn count_fork() {
     FORKS.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Call this before the first [`ProcessLocal`] is created.
-pub(crate) fn detect_forks() -> std::io::Result<()> {
+/// A number that is higher in a forked child, once [`detect_forks`] has run.
+#[inline]
+pub fn forks() -> u64 {
+    FORKS.load(Ordering::Relaxed)
+}
+
+/// Call this before the first `ProcessLocal` is created.
+pub fn detect_forks() -> std::io::Result<()> {
     // Concurrent calls may both register, which is harmless. A lock could be held at a fork.
     if !IS_COUNTING.load(Ordering::Acquire) {
         // SAFETY: the handler only adds to an atomic, which is allowed in the child of a multithreaded process.
@@ -38,12 +44,12 @@ pub(crate) struct ProcessLocal<T> {
 
 impl<T> ProcessLocal<T> {
     pub(crate) fn new(value: T) -> ProcessLocal<T> {
-        ProcessLocal { value: Some(value), forks: FORKS.load(Ordering::Relaxed) }
+        ProcessLocal { value: Some(value), forks: forks() }
     }
 
     #[inline]
     fn is_inherited(&self) -> bool {
-        self.forks != FORKS.load(Ordering::Relaxed)
+        self.forks != forks()
     }
 
     #[inline]

@@ -36,6 +36,8 @@ mod guide {}
 mod readme {}
 
 pub use error::OpenError;
+#[doc(hidden)]
+pub use fork::{detect_forks, forks};
 pub use headwater_attach::Choice;
 /// The client, for the types of arguments and results.
 pub use headwater_client as client;

@@ -51,18 +51,6 @@ impl Session {
         state.serve_strong(view, Arrival::Now).map_or(Route::Wait, |found| self.finish(found))
     }
 
-    /// Tries a strong read with an RDMA READ of its own. `wait` may block for the given time.
-    pub(crate) fn by_rdma<R: Read>(
-        &self,
-        read: R,
-        wait: impl FnOnce(headwater_rdma::Read, Duration) -> Option<u64>,
-    ) -> Route<R::Result> {
-        let Some(state) = &*self.shared.state.load() else { return Route::Node };
-        let wait = |fetch, upstream: &Upstream| wait(fetch, self.wait_max(upstream));
-        let found = state.strong_by_rdma(&self.query(read), wait);
-        found.map_or(Route::Wait, |found| self.finish(found))
-    }
-
     /// Serves a read that began to wait at `began`. `None` if it must go to a node.
     pub(crate) async fn after_waiting<R: Read>(
         &self,

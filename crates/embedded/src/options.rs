@@ -1,8 +1,10 @@
 use std::num::NonZero;
+use std::time::Duration;
 
 use headwater_attach::Choice;
 use headwater_protocol::embedded::{NAME_BYTES_MAX, PREFIX_BYTES_MAX, Selection};
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
+use headwater_rdma::BUSY_POLL_MAX;
 
 use crate::OpenError;
 
@@ -26,6 +28,9 @@ pub struct ReplicaOptions {
     pub rdma: String,
     /// The type of service of an RDMA link, as the nodes' `rdma_tos`.
     pub rdma_tos: Option<u8>,
+    /// How long the replica's thread polls for the next record before it sleeps, up to 1 s. That lowers latency, and
+    /// takes a core while there are writes. Default: zero.
+    pub busy_poll: Duration,
 }
 
 impl Default for ReplicaOptions {
@@ -39,6 +44,7 @@ impl Default for ReplicaOptions {
             read_lease: false,
             rdma: "auto".into(),
             rdma_tos: None,
+            busy_poll: Duration::ZERO,
         }
     }
 }
@@ -57,6 +63,8 @@ impl ReplicaOptions {
             "`newest` must be at least 1".into()
         } else if self.memory_bytes_max == 0 {
             "`memory_bytes_max` must be above 0".into()
+        } else if self.busy_poll > BUSY_POLL_MAX {
+            format!("`busy_poll` must be at most {BUSY_POLL_MAX:?}")
         } else {
             let prefixes = if self.prefixes.is_empty() { vec![String::new()] } else { self.prefixes.clone() };
             return Ok(Selection::new(prefixes, self.newest.and_then(NonZero::new)));

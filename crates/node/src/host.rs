@@ -56,6 +56,7 @@ pub struct Host {
     listener: Runtime,
     memory: Memory,
     rdma_tos: Option<u8>,
+    busy_poll: Duration,
     scrub_every: Option<Duration>,
     disk_headroom: Option<u64>,
     feed_wal: bool,
@@ -133,6 +134,7 @@ impl Host {
                 listener,
                 memory: Memory::default(),
                 rdma_tos: None,
+                busy_poll: Duration::ZERO,
                 scrub_every: Some(Host::SCRUB_EVERY),
                 disk_headroom: None,
                 feed_wal: true,
@@ -178,6 +180,16 @@ impl Host {
     /// Sets the type of service of RDMA links, for the roles that start later.
     pub fn set_rdma_tos(&mut self, tos: Option<u8>) {
         self.rdma_tos = tos;
+    }
+
+    /// How long replication threads poll after the last record.
+    pub fn busy_poll(&self) -> Duration {
+        self.busy_poll
+    }
+
+    /// Sets that time, for the roles that start later.
+    pub fn set_busy_poll(&mut self, busy_poll: Duration) {
+        self.busy_poll = busy_poll;
     }
 
     /// The interval at which the node verifies its files; `None` if it does not.

@@ -57,7 +57,7 @@ pub mod log {
     /// The RO positions that the RW is waiting for: bit 0 received, bit 1 applied, bit 2 persisted. The RW
     /// sets a bit no later than the awaited record's tail, and clears it with a later tail.
     ///
-    /// The high bits are [`UNORDERED`] and [`READ_LEASES`]. The RO sets both before it opens the link, so a clear
+    /// The highest bits are [`UNORDERED`] and [`READ_LEASES`]. The RO sets both before it opens the link, so a clear
     /// bit is always the RW's statement, and never a write that is still under way.
     pub const AWAITED: usize = EPOCH + 4;
     /// The number of control words in one write, starting at [`EPOCH`].
@@ -90,6 +90,8 @@ pub mod log {
     pub const UNORDERED: u64 = 1 << 63;
     /// A bit of [`AWAITED`]: the RW writes [`READ_LEASE_US`]. One without [`UNORDERED`] does so before [`EPOCH`], if at all.
     pub const READ_LEASES: u64 = 1 << 62;
+    /// A bit of [`AWAITED`]: the RW may delay shipments, unless [`DEMAND`](super::progress::DEMAND) changes (M2).
+    pub const PACED: u64 = 1 << 61;
 
     /// XXH3-64 of [`FRESH_LSN`], seeded with the XXH3-64 of [`CLOCK_ECHO`].
     pub fn fresh_checksum(echo_us: u64, lsn: u64) -> u64 {
@@ -144,10 +146,13 @@ pub mod progress {
     pub const REQUEST: usize = RECEIVED + PROGRESS_WORDS;
     /// The RO no longer uses any grant up to this [`REQUEST`] (L7).
     pub const RELEASED: usize = REQUEST + 1;
+    /// With [`PACED`](super::log::PACED), the number of times that a read has waited for the log. It has its own
+    /// write and doorbell.
+    pub const DEMAND: usize = RELEASED + 1;
     /// The size of the region, in words.
     pub const WORDS: usize = 512;
 
-    const _: () = assert!(RELEASED < WORDS);
+    const _: () = assert!(DEMAND < WORDS);
 
     /// The bit of [`log::AWAITED`](super::log::AWAITED) for the position in that word.
     pub const fn bit(word: usize) -> u64 {

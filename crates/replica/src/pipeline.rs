@@ -3,7 +3,7 @@
 //! The follower thread drives it. A strong read that finds the state behind may also run a step.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::regions::{log, progress};
 use headwater_protocol::{Epoch, LastRecord, Lsn};
@@ -36,6 +36,8 @@ pub struct ApplyPipeline {
     region: Arc<Region>,
     epoch: Epoch,
     inner: Mutex<Inner>,
+    /// The next value of [`progress::DEMAND`].
+    demand: AtomicU64,
 }
 
 struct Inner {
@@ -70,7 +72,7 @@ pub(crate) struct Stepped {
 impl ApplyPipeline {
     pub(crate) fn new(region: Arc<Region>, epoch: Epoch, applier: Applier) -> ApplyPipeline {
         let inner = Inner { applier, closed: false, failed: None, freshness: None };
-        ApplyPipeline { region, epoch, inner: Mutex::new(inner) }
+        ApplyPipeline { region, epoch, inner: Mutex::new(inner), demand: AtomicU64::new(0) }
     }
 
     /// The epoch of the link's RW.
@@ -100,6 +102,18 @@ impl ApplyPipeline {
         {
             inner.failed = Some(error);
         }
+    }
+
+    /// A read waits for the log. If the RW ships it at intervals, the follower asks for it now (M2).
+    pub(crate) fn demand_log(&self) {
+        if self.word(log::AWAITED) & log::PACED != 0 {
+            self.demand.fetch_add(1, Ordering::Release);
+            self.region.ring();
+        }
+    }
+
+    pub(crate) fn demand(&self) -> u64 {
+        self.demand.load(Ordering::Acquire)
     }
 
     /// W12: the records in the ring buffer of an ended link matter more than the disk's headroom.

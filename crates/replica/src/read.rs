@@ -7,7 +7,7 @@
 pub(crate) mod stats;
 pub(crate) mod levels;
 mod pacing;
-mod polling;
+pub(crate) mod polling;
 pub(crate) mod queue;
 mod fetcher;
 pub(crate) mod strong;

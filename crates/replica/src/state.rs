@@ -1,7 +1,8 @@
 //! The state shared by a replica's follower thread and its reads.
 
+use std::num::NonZero;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::{ArcSwapOption, Guard};
@@ -25,13 +26,15 @@ pub struct ReplicaState {
     /// The same link, for reads: loading it takes no lock and no reference count.
     current: ArcSwapOption<Upstream>,
     started: Instant,
+    /// The number of the last shared fetch, on any link.
+    last_fetch: AtomicU64,
 }
 
 impl ReplicaState {
     /// A replica without a link.
     pub fn new(log: Arc<ShardLog>, positions: Positions) -> ReplicaState {
-        let (stats, upstream, current) = Default::default();
-        ReplicaState { log, positions, stats, upstream, current, started: Instant::now() }
+        let (stats, upstream, current, last_fetch) = Default::default();
+        ReplicaState { log, positions, stats, upstream, current, started: Instant::now(), last_fetch }
     }
 
     /// The link, if the replica is attached. Do not hold the guard while waiting.
@@ -52,6 +55,17 @@ impl ReplicaState {
     #[inline]
     pub fn nanos(&self, at: Instant) -> Nanos {
         Nanos(u64::try_from(at.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    /// Every fetch with this number or a higher one is sent after this call (R1).
+    #[inline]
+    pub fn next_fetch(&self) -> NonZero<u64> {
+        NonZero::<u64>::MIN.saturating_add(self.last_fetch.load(Ordering::SeqCst))
+    }
+
+    /// Numbers a fetch, before it is sent.
+    pub(crate) fn number_fetch(&self) -> u64 {
+        self.last_fetch.fetch_add(1, Ordering::SeqCst) + 1
     }
 
     /// Waits for a link to the RW.

@@ -9,7 +9,7 @@ use headwater_attach::{Peer, PreferredTransport};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::replication::{ReplicationPosition, SILENT_LEASES};
-use headwater_rdma::{LinkError, Post, Region, Transport};
+use headwater_rdma::{LinkError, Poller, Post, Region, Transport};
 use headwater_timestamp::lease_clock_us;
 use thiserror::Error;
 
@@ -110,6 +110,9 @@ pub struct LogStream<'a> {
     /// The RW's clock, and when it changed.
     rw_clock: (u64, Instant),
     requester: Requester,
+    /// [`progress::DEMAND`] as last written.
+    demand: u64,
+    busy_poll: Duration,
 }
 
 impl<'a> LogStream<'a> {
@@ -139,7 +142,14 @@ impl<'a> LogStream<'a> {
             silence_max: lease * SILENT_LEASES,
             rw_clock: (0, Instant::now()),
             requester: Requester::default(),
+            demand: 0,
+            busy_poll: Duration::ZERO,
         }
+    }
+
+    /// Polls for this long after each record, instead of sleeping.
+    pub fn with_busy_poll(self, busy_poll: Duration) -> LogStream<'a> {
+        LogStream { busy_poll, ..self }
     }
 
     /// Streams the log until the link ends, releases the read lease, and takes what is left in the ring buffer.
@@ -161,7 +171,7 @@ impl<'a> LogStream<'a> {
         mut stop: impl FnMut() -> bool,
         mut prober: TransportProber,
     ) -> Result<Infallible, LinkEnd> {
-        let mut polls = 0;
+        let (mut poller, mut polls) = (Poller::new(&*self.upstream.link, self.region, self.busy_poll), 0);
         loop {
             let seen = self.region.rings();
             if stop() {
@@ -172,8 +182,11 @@ impl<'a> LogStream<'a> {
                 // On a closed link, this fails with the reason for the closure.
                 self.upstream.link.ring(region::PROGRESS)?;
             }
-            if self.step()? {
-                polls = POLLS;
+            let has_moved = self.step()?;
+            // Unlike `has_moved`, the positions include the steps of readers.
+            poller.stepped(self.received.get().wrapping_add(self.applied.get()));
+            if has_moved {
+                polls = if self.busy_poll.is_zero() { POLLS } else { 0 };
                 continue;
             }
             if self.is_complete() {
@@ -194,7 +207,7 @@ impl<'a> LogStream<'a> {
                 std::thread::yield_now();
             } else {
                 let pause = if self.awaits_eviction { Duration::ZERO } else { self.until_next_report() };
-                self.region.sleep(seen, pause.max(Duration::from_millis(1)));
+                poller.wait(seen, pause.max(Duration::from_millis(1)));
             }
         }
     }
@@ -297,6 +310,11 @@ impl<'a> LogStream<'a> {
         // After the report, so that the RW checks the request against current progress.
         if let Some(lease) = &self.upstream.read_lease {
             self.update_read_lease(lease, |requester| requester.step(lease.offer(), lease_clock_us()))?;
+        }
+        let demand = self.upstream.pipeline.demand();
+        if std::mem::replace(&mut self.demand, demand) != demand {
+            let write = Post::Write { region: region::PROGRESS, at_word: progress::DEMAND, words: &[demand] };
+            self.upstream.link.post(&[write, Post::Ring { region: region::PROGRESS }])?;
         }
         Ok(stepped.moved)
     }

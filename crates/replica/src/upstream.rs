@@ -1,5 +1,7 @@
 //! State tied to one link to the RW: cached modification timestamps, waiting reads, leases and the apply pipeline.
 
+use std::cell::RefCell;
+use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,6 +19,7 @@ use crate::apply::Applier;
 use crate::lease::ReadLease;
 use crate::lease::table::ReceivedTable;
 use crate::pipeline::ApplyPipeline;
+use crate::read::polling::Polling;
 use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
 
 /// RDMA READs that a queue pair has in flight at most. More would take another round trip.
@@ -43,6 +46,10 @@ pub struct Upstream {
     pub(crate) transport: Transport,
     /// The last fetched value of each word of the timestamp table. Empty over shared memory.
     lamports: Box<[LamportTimestamp]>,
+    /// For each of those, the number of its fetch. It is stored after the value, and fetches complete in order.
+    fetch_numbers: Box<[AtomicU64]>,
+    /// If the link has direct reads: whether they are fast enough for each thread.
+    direct: Option<ThreadLocal<CachePadded<RefCell<Polling>>>>,
     /// Over shared memory: the global timestamp that each thread has loaded last.
     loaded: ThreadLocal<CachePadded<LamportTimestamp>>,
     /// The duration of the epoch lease.
@@ -74,6 +81,8 @@ impl Upstream {
         Upstream {
             transport,
             loaded: ThreadLocal::new(),
+            direct: (link.direct_readers() > 0).then(ThreadLocal::new),
+            fetch_numbers: (0..cached_words).map(|_| AtomicU64::new(0)).collect(),
             link,
             pipeline,
             queue: ReadQueue::new(&layout),
@@ -164,8 +173,37 @@ impl Upstream {
     }
 
     /// Caches a fetched word.
-    pub(crate) fn publish(&self, word: usize, stamp: Stamp) {
+    pub(crate) fn publish(&self, word: usize, stamp: Stamp, fetch: u64) {
         self.lamports[word].publish(stamp);
+        self.fetch_numbers[word].store(fetch, Ordering::Release);
+    }
+
+    /// The timestamp in `word` from the network fetch with this number, or from a later one (R1).
+    #[inline]
+    pub(crate) fn fetched_by(&self, word: usize, fetch: NonZero<u64>) -> Option<Lsn> {
+        if self.fetch_numbers[word].load(Ordering::Acquire) < fetch.get() {
+            return None;
+        }
+        self.validate(self.lamports[word].cached()?.lsn)
+    }
+
+    #[inline]
+    pub(crate) fn reads_directly(&self) -> bool {
+        self.direct.is_some()
+    }
+
+    /// A valid timestamp from a READ of this thread's own, unless the link is too slow to poll for it.
+    pub(crate) fn read_directly(&self, word: usize) -> Option<Lsn> {
+        let mut polling = self.direct.as_ref()?.get_or_default().borrow_mut();
+        if !polling.sent() {
+            return None;
+        }
+        let Some(value) = self.link.read_directly(region::TIMESTAMPS, word) else {
+            polling.timed_out();
+            return None;
+        };
+        polling.succeeded();
+        self.validate(Lsn::new(value))
     }
 
     /// The timestamp in `word` from a network fetch that was sent after `arrival` (R1).

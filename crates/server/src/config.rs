@@ -12,6 +12,7 @@ use headwater_http::ApiOptions;
 use headwater_node::Host;
 use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
 use headwater_node::memory::Quota;
+use headwater_rdma::BUSY_POLL_MAX;
 use headwater_settings::{Given, InvalidValue, bytes, de, is_off, list, number, switch};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -44,6 +45,8 @@ pub(crate) struct Config {
     pub(crate) session_threads: Option<NonZero<usize>>,
     #[serde(deserialize_with = "rdma_tos")]
     pub(crate) rdma_tos: Option<u8>,
+    #[serde(serialize_with = "show_duration_or_off", deserialize_with = "duration_or_off")]
+    pub(crate) busy_poll: Option<Duration>,
     #[serde(deserialize_with = "de::keyword")]
     pub(crate) direct_io: Switch,
     #[serde(deserialize_with = "de::keyword")]
@@ -176,7 +179,7 @@ const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 impl Config {
-    const SETTINGS: [Setting; 20] = [
+    const SETTINGS: [Setting; 21] = [
         Setting(
             "pg_forward_writes",
             "on|off",
@@ -211,6 +214,11 @@ impl Config {
             "rdma_tos",
             "0..255|auto",
             "Type of service of RDMA links (4 x DSCP + ECN), the same on all nodes; selects the lossless traffic class on RoCE [default: auto, the system's]",
+        ),
+        Setting(
+            "busy_poll",
+            "TIME|off",
+            "How long replication threads poll after the last record before they sleep, up to 1s; lowers latency, and takes a core for each link",
         ),
         Setting(
             "direct_io",
@@ -350,6 +358,7 @@ impl Config {
             offload_above: None,
             scrub_every: Some(Host::SCRUB_EVERY),
             pg_forward_writes: Switch::Off,
+            busy_poll: None,
             session_threads: None,
             rdma_tos: None,
             direct_io: Switch::On,
@@ -406,6 +415,11 @@ impl Config {
         }
         if let Some(why) = self.rdma_tos.and(self.why_no_rdma()) {
             return Err(ConfigError(format!("rdma_tos: has no effect, because {why}")));
+        }
+        if let Some(time) = self.busy_poll.filter(|time| *time > BUSY_POLL_MAX) {
+            return Err(ConfigError(format!(
+                "busy_poll: must be at most {BUSY_POLL_MAX:?}, or off, not {time:?}"
+            )));
         }
         if self.offload_above.is_some()
             && (self.common.archive().is_none() || self.common.data_dir().is_none())

@@ -136,6 +136,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         Host::start_with_threads(config.common.clone(), config.session_threads)?;
     host.set_memory(memory::budget(&config, limits));
     host.set_rdma_tos(config.rdma_tos);
+    host.set_busy_poll(config.busy_poll.unwrap_or_default());
     host.set_feed_wal(config.feed_wal == config::Switch::On);
     host.set_scrub_every(config.scrub_every);
     host.set_disk_headroom(config.disk_headroom.bytes_or(0));

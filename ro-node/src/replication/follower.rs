@@ -66,6 +66,7 @@ pub(crate) struct FollowerTask {
     pub(crate) peer: Peer,
     pub(crate) transport: Choice,
     pub(crate) rdma_tos: Option<u8>,
+    pub(crate) busy_poll: Duration,
     /// The setting `read_lease`.
     pub(crate) read_lease: bool,
     pub(crate) durable: Option<DurableLog>,

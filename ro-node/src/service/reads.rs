@@ -1,5 +1,6 @@
 //! Decides when the RO's state is current for a read at each consistency level.
 
+use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -39,8 +40,7 @@ impl ReadSource for Ro {
             Need::Nothing => Some(self.state.serve_applied(view, Served::Local)),
             Need::Applied(_) => None,
             Need::Timestamps(at) => {
-                let since = if origin.has_fetched { Arrival::Fetched(at) } else { Arrival::At(at) };
-                self.state.serve_strong(view, since)
+                self.state.serve_strong(view, arrival(at, origin.fetch, origin.has_fetched))
             }
         }
     }
@@ -76,9 +76,14 @@ impl Ro {
         match need(&self.state, heads, heads.consistency, heads.arrival) {
             Need::Nothing => _ = self.state.serve_applied(view, Served::Local),
             Need::Applied(_) => {}
-            Need::Timestamps(at) => _ = self.state.serve_strong(view, Arrival::At(at)),
+            Need::Timestamps(at) => _ = self.state.serve_strong(view, arrival(at, heads.fetch, false)),
         }
     }
+}
+
+#[inline]
+fn arrival(at: Nanos, fetch: Option<NonZero<u64>>, is_first: bool) -> Arrival {
+    fetch.map_or(Arrival::At(at), |fetch| Arrival::Before { at, fetch, is_first })
 }
 
 #[inline]

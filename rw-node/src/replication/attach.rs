@@ -102,6 +102,7 @@ pub(crate) struct Attacher {
     pub(crate) verbs: RdmaListener,
     /// The type of service that ROs are expected to choose.
     pub(crate) rdma_tos: Option<u8>,
+    pub(crate) busy_poll: Duration,
     pub(crate) members: Arc<Members>,
     /// The highest epoch that an attaching RO has promised, so that each is logged once.
     pub(crate) promised_max: AtomicU64,
@@ -421,6 +422,7 @@ impl Attacher {
             stop: self.stop.clone(),
             closing: self.closing.clone(),
             fence: self.fence.clone(),
+            busy_poll: self.busy_poll,
             is_embedded: false,
             _access: None,
         }

@@ -1,24 +1,29 @@
 //! The attached embedded replicas.
 //!
 //! They have their own list, so that nothing they report, including their ids, reaches a commit condition, the quorum
-//! lease or the member list (M1). Without read leases, a commit wakes at most one thread for all of them (M2).
+//! lease or the member list (M1). Without read leases, a commit wakes at most two threads for all of them (M2).
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::{Shutdown, TcpStream};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::progress;
 use headwater_protocol::status::{EmbeddedReplica, EmbeddedStatus, LeaseHolder};
+use headwater_rdma::Region;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::replication::replicas::Replica;
 
-/// After a round of wake-ups, the next waits this long for each replica beyond the first. Commits are then shipped in
+/// Up to this many replicas are woken by the writing thread itself, like ROs.
+const UNPACED_MAX: usize = 2;
+/// With more, the mean time between rounds of wake-ups is at least this for each replica. Commits are then shipped in
 /// larger batches, and the rate of wake-ups does not grow with the number of replicas.
 const PAUSE_PER_REPLICA: Duration = Duration::from_micros(200);
 /// How long the log is retained for a replica that has requested a copy, and has not attached.
@@ -34,6 +39,8 @@ pub(crate) struct Embedded {
     pub(super) read_leases: bool,
     /// Each handshake and link holds a clone, so that they can be counted.
     pub(super) reservation: Arc<()>,
+    /// Their progress regions. A commit must not hold a replica itself, because its last owner tears the link down (M2).
+    progress: ArcSwap<Vec<Arc<Region>>>,
     inner: Mutex<Inner>,
     waker: OnceLock<Thread>,
 }
@@ -105,48 +112,70 @@ impl Embedded {
         inner.threads.retain(|thread| !thread.is_finished());
         if self.waker.get().is_none() {
             let all = self.clone();
-            let waker = builder("wake-embedded").spawn(move || all.wake_after_commits())?;
+            let waker = builder("wake-embedded").spawn(move || all.wake_in_rounds())?;
             self.waker.get_or_init(|| waker.thread().clone());
             inner.threads.push(waker);
         }
         let (all, own) = (self.clone(), replica.clone());
         inner.threads.push(builder("ship-embedded").spawn(move || {
             ship();
-            Arc::make_mut(&mut all.inner.lock().attached).retain(|other| !Arc::ptr_eq(other, &own));
+            let attached = &mut all.inner.lock().attached;
+            Arc::make_mut(attached).retain(|other| !Arc::ptr_eq(other, &own));
+            all.list(attached);
         })?);
         inner.copies.retain(|(node, ..)| *node != replica.node);
         let attached = Arc::make_mut(&mut inner.attached);
         let replaced: Vec<_> = attached.extract_if(.., |other| other.node == replica.node).collect();
         attached.push(replica.clone());
+        self.list(attached);
         drop(inner);
+        // The new shipper may have missed a commit, and the others may have to announce that they are paced now.
+        self.wake();
         replaced.iter().for_each(|other| other.link.close());
         Ok(())
     }
 
-    /// Wakes the shippers for which commits may wait.
-    pub(super) fn wake_lease_holders(&self) {
-        if self.read_leases {
-            let attached = self.attached();
-            let holders = attached
-                .iter()
-                .filter(|replica| replica.word(progress::REQUEST) > replica.word(progress::RELEASED));
-            holders.for_each(|replica| replica.progress.ring());
-        }
+    /// Call this with each change of `attached`, under its lock.
+    fn list(&self, attached: &[Arc<Replica>]) {
+        self.progress.store(Arc::new(attached.iter().map(|replica| replica.progress.clone()).collect()));
     }
 
-    /// The commit LSN has advanced.
-    pub(super) fn committed(&self) {
-        if let Some(waker) = self.waker.get().filter(|_| !self.inner.lock().attached.is_empty()) {
+    /// Whether there are so many replicas that their shippers are woken in rounds, and do not busy-poll.
+    pub(super) fn has_rounds(&self) -> bool {
+        self.progress.load().len() > UNPACED_MAX
+    }
+
+    /// Whether the replica with this progress region waits for rounds. A lease holder never does: commits wait for it.
+    pub(super) fn is_paced(&self, region: &Region) -> bool {
+        let word = |word: usize| region.words()[word].load(Ordering::Acquire);
+        self.has_rounds() && !(self.read_leases && word(progress::REQUEST) > word(progress::RELEASED))
+    }
+
+    /// A flush begins, or the commit LSN has advanced.
+    pub(super) fn wake(&self) {
+        let Some(waker) = self.waker.get() else { return };
+        let mut needs_round = self.has_rounds() && !self.read_leases;
+        if !needs_round {
+            for region in self.progress.load().iter() {
+                if self.is_paced(region) { needs_round = true } else { region.ring() }
+            }
+        }
+        if needs_round {
             waker.unpark();
         }
     }
 
-    fn wake_after_commits(&self) {
+    fn wake_in_rounds(&self) {
+        let mut paid_until = Instant::now();
         while !self.inner.lock().is_closed {
             thread::park();
-            let attached = self.attached();
-            attached.iter().for_each(|replica| replica.progress.ring());
-            thread::sleep(PAUSE_PER_REPLICA * attached.len().saturating_sub(1) as u32);
+            let regions = self.progress.load_full();
+            regions.iter().for_each(|region| region.ring());
+            // A round's pause follows the next round, so an occasional write has none between its flush and its commit.
+            let now = Instant::now();
+            let pause = paid_until.saturating_duration_since(now);
+            paid_until = now + pause + PAUSE_PER_REPLICA * regions.len() as u32;
+            thread::sleep(pause);
         }
     }
 

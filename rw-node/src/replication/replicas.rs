@@ -171,10 +171,10 @@ impl Replicas {
         attached.iter().filter(has).count() >= needed
     }
 
-    /// Wakes the shippers for which a commit may wait.
+    /// Wakes the shippers, because the log has grown or is ending.
     pub(crate) fn wake_shippers(&self) {
         self.attached.lock().iter().for_each(|replica| replica.progress.ring());
-        self.embedded.wake_lease_holders();
+        self.embedded.wake();
     }
 
     pub(crate) fn close_all(&self) {
@@ -232,7 +232,7 @@ impl Replicas {
                 replica.progress.ring();
             }
         }
-        self.embedded.committed();
+        self.embedded.wake();
     }
 
     /// Adds an RO in place of its earlier link, and starts its shipper.

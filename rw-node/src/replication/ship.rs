@@ -20,7 +20,7 @@ use headwater_node::Stop;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::replication::SILENT_LEASES;
-use headwater_rdma::{CloseReason, LinkError, Region, Transport};
+use headwater_rdma::{CloseReason, LinkError, Poller, Region, Transport};
 use headwater_wal::Wal;
 use tracing::{info, warn};
 
@@ -49,6 +49,7 @@ pub(crate) struct Shipper {
     pub(crate) closing: Stop,
     /// With etcd: limits the RO's lease (E3).
     pub(crate) fence: Option<Arc<Fence>>,
+    pub(crate) busy_poll: Duration,
     pub(crate) is_embedded: bool,
     /// Closes the link if its user may no longer replicate.
     pub(crate) _access: Option<Arc<headwater_security::Access>>,
@@ -128,15 +129,20 @@ impl Shipper {
         if self.grants_read_leases() {
             link.write(region::LOG, log::READ_LEASE_US, &[self.committer.settings.read_lease_us])?;
         }
+        let mut poller = Poller::new(&**link, progress, self.busy_poll);
         loop {
             let seen = progress.rings();
-            if let Step::Idle(timeout) = state.step(self)? {
+            let step = state.step(self)?;
+            if !(self.is_embedded && self.committer.replicas.embedded.has_rounds()) {
+                poller.stepped(state.position());
+            }
+            if let Step::Idle(timeout) = step {
                 // Drop a frozen embedded replica, which counts toward `embedded_max`. Only tcp has its own timeout.
                 let silence_max = self.heartbeat * 4 * SILENT_LEASES;
                 if self.is_embedded && self.replica.last_seen.lock().elapsed() > silence_max {
                     return Err(LinkError::Closed { why: CloseReason::Silent(silence_max) }.into());
                 }
-                progress.sleep(seen, timeout);
+                poller.wait(seen, timeout);
             }
         }
     }

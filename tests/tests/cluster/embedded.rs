@@ -7,6 +7,7 @@ mod limits;
 mod reads;
 mod recovery;
 mod sessions;
+mod shipping;
 
 use std::time::Duration;
 

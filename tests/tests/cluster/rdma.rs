@@ -51,6 +51,12 @@ async fn strong_reads_over_rdma_are_linearizable_also_when_the_rw_is_killed() {
     assert_equal(&cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn with_busy_poll_a_link_makes_no_system_calls_until_it_is_idle() {
+    crate::busy_poll::assert_an_ro_polls("verbs").await;
+}
+
 /// The fetch of a timestamp is one-sided: the RW has no part in it, and answers while it stands still.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]

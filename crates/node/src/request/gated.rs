@@ -1,5 +1,6 @@
 //! A role as endpoints hold it: without [`Service::handle`], so that it executes only admitted requests (C1).
 
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -50,6 +51,11 @@ impl<S: Service> Gated<S> {
     #[inline]
     pub(crate) fn defers_strong_reads(&self, arrival: Instant) -> bool {
         self.0.defers_strong_reads(arrival)
+    }
+
+    #[inline]
+    pub(crate) fn next_fetch(&self) -> Option<NonZero<u64>> {
+        self.0.next_fetch()
     }
 
     #[inline]

@@ -1,5 +1,6 @@
 //! What a role knows of a request's sender, and how it returns the reply.
 
+use std::num::NonZero;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -22,12 +23,14 @@ pub struct Origin<'a> {
     pub account: &'a Account,
     /// Whether this read caused the fetch of [`Service::prefetch`](crate::Service::prefetch).
     pub has_fetched: bool,
+    /// If it has waited for a fetch: [`Service::next_fetch`](crate::Service::next_fetch) after its arrival.
+    pub fetch: Option<NonZero<u64>>,
 }
 
 impl<'a> Origin<'a> {
     /// An origin with these fields.
     pub fn new(arrival: Instant, deadline: Instant, account: &'a Account) -> Origin<'a> {
-        Origin { arrival, deadline, account, has_fetched: false }
+        Origin { arrival, deadline, account, has_fetched: false, fetch: None }
     }
 }
 

@@ -3,6 +3,7 @@
 //! A run only takes requests that succeed from memory. It ends before any other, which then takes the general path (C1).
 
 use std::cell::RefCell;
+use std::num::NonZero;
 use std::time::Instant;
 
 use headwater_protocol::frame::Outgoing;
@@ -22,6 +23,8 @@ const HEADS_MAX: usize = 128;
 pub struct HeadRun<'a> {
     /// When the last of them had arrived (R1).
     pub arrival: Instant,
+    /// As in [`Origin`](crate::Origin).
+    pub fetch: Option<NonZero<u64>>,
     /// Their consistency level.
     pub consistency: Consistency,
     gate: &'a Gate,
@@ -84,7 +87,7 @@ impl<'a> HeadRun<'a> {
         (out, room): (&'a mut Outgoing, usize),
     ) -> HeadRun<'a> {
         let progress = RefCell::new(Progress { unread: requests, out, room, served: 0 });
-        HeadRun { arrival, consistency, gate, progress }
+        HeadRun { arrival, fetch: None, consistency, gate, progress }
     }
 
     /// The number of requests that were served, and the bytes that are left.

@@ -1,5 +1,6 @@
 //! The one entry point of a role, for all endpoints (C1).
 
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -55,6 +56,11 @@ pub trait Service: Send + Sync + 'static {
     /// handled.
     fn defers_strong_reads(&self, _arrival: Instant) -> bool {
         false
+    }
+
+    /// The number of the next timestamp fetch. It and all later ones serve the reads that have arrived so far (R1).
+    fn next_fetch(&self) -> Option<NonZero<u64>> {
+        None
     }
 
     /// Fetches timestamps for reads that arrived together. The future ends by `deadline`, and returns whether they

@@ -30,6 +30,7 @@ const LOG_TARGET: &str = "headwater_ro_node::read::fetcher";
 
 struct Fetch {
     words: Vec<usize>,
+    number: u64,
     sent_at: Instant,
     values: ReadMany,
     is_polled: bool,
@@ -84,13 +85,13 @@ impl ReplicaState {
                 queue.collect().await;
                 let mut words = buffers.pop().unwrap_or_default();
                 queue.take_fetch(&mut words);
-                // Take the time after the last read has joined the fetch, and before the RW samples any word (R1).
-                let sent_at = Instant::now();
+                // Take both after the last read has joined the fetch, and before the RW samples any word (R1).
+                let (number, sent_at) = (self.number_fetch(), Instant::now());
                 self.stats.counts.add(FETCHES, 1);
                 let values = upstream.link.read_many(region::TIMESTAMPS, &words);
                 // A verbs link polls its completion queue itself.
                 let is_polled = upstream.transport == Transport::Tcp && polling.sent();
-                in_flight.push_back(Fetch { words, sent_at, values, is_polled });
+                in_flight.push_back(Fetch { words, number, sent_at, values, is_polled });
             }
             if let Some(at) = work.timer.filter(|at| timer.deadline() != (*at).into()) {
                 timer.as_mut().reset(at.into());
@@ -121,7 +122,7 @@ impl ReplicaState {
         self.stats.fetch.record_since(fetch.sent_at);
         let sent_at = self.nanos(fetch.sent_at);
         for (word, value) in fetch.words.iter().zip(values) {
-            upstream.publish(*word, Stamp { lsn: Lsn::new(*value), sent_at });
+            upstream.publish(*word, Stamp { lsn: Lsn::new(*value), sent_at }, fetch.number);
         }
         upstream.note_fetch(self.catch_up(upstream, Lsn::new(values[0])));
     }

@@ -53,12 +53,14 @@ pub(crate) struct Levels<'a> {
     pages: Option<(RangeInclusive<u64>, Lsn)>,
     /// Whether the read was served only after the applied LSN had advanced.
     pub(crate) has_waited: bool,
+    /// Whether a read of one shard skips the global level.
+    pub(crate) starts_at_shard: bool,
 }
 
 impl<'a> Levels<'a> {
     #[inline]
     pub(crate) fn new(scope: Scope<'a>, layout: &'a Layout) -> Levels<'a> {
-        Levels { scope, layout, any: None, pages: None, has_waited: false }
+        Levels { scope, layout, any: None, pages: None, has_waited: false, starts_at_shard: false }
     }
 
     /// Tries the levels in order. `timestamp` returns a word's value if it has one that is valid for this read.
@@ -75,7 +77,8 @@ impl<'a> Levels<'a> {
             return Ok(Current { served: Served::Waited, pages: Some(pages) });
         }
         let mut timestamp = |word: usize| timestamp(word).ok_or(Blocked::OnTimestamp);
-        if self.suffices(timestamp(self.layout.global())?, applied) {
+        let skips_global = self.starts_at_shard && self.shard().is_some();
+        if !skips_global && self.suffices(timestamp(self.layout.global())?, applied) {
             return Ok(Current { served: Served::ReusedGlobal, pages: None });
         }
         let shard = self.shard().ok_or(Blocked::OnApply)?;

@@ -1,4 +1,4 @@
-//! Decides whether to poll for a tcp fetch's response instead of sleeping.
+//! Decides whether to poll for the response to a tcp fetch or a direct read, instead of sleeping.
 //!
 //! On a fast link, waking the thread is a large part of a fetch. On a slow link, or if the RW needs this CPU to
 //! respond, polling only wastes CPU time. So each poll that times out doubles the distance to the next.
@@ -10,7 +10,7 @@ pub(super) const POLL_MAX: Duration = Duration::from_micros(100);
 const SKIPS_MAX: u32 = 1024;
 
 #[derive(Default)]
-pub(super) struct Polling {
+pub(crate) struct Polling {
     /// The fetches that are left until the next poll.
     skips: u32,
     backoff: u32,
@@ -18,17 +18,17 @@ pub(super) struct Polling {
 
 impl Polling {
     /// Returns whether to poll for the fetch that was just sent.
-    pub(super) fn sent(&mut self) -> bool {
+    pub(crate) fn sent(&mut self) -> bool {
         let polls = self.skips == 0;
         self.skips = self.skips.saturating_sub(1);
         polls
     }
 
-    pub(super) fn succeeded(&mut self) {
+    pub(crate) fn succeeded(&mut self) {
         self.backoff /= 2;
     }
 
-    pub(super) fn timed_out(&mut self) {
+    pub(crate) fn timed_out(&mut self) {
         self.backoff = (2 * self.backoff).clamp(1, SKIPS_MAX);
         self.skips = self.backoff;
     }

@@ -3,12 +3,12 @@
 //! A read takes its timestamps from the read lease's table, or from a fetch sent after it arrived. If they are
 //! missing or ahead of the applied LSN, it waits for a fetch and for the apply pipeline, whichever suffices first.
 
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::regions::region;
 use headwater_protocol::{Lsn, Served};
-use headwater_rdma::{Read, Transport};
+use headwater_rdma::Transport;
 use headwater_shard_log::{Bounds, Query, View};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
@@ -47,6 +47,15 @@ pub enum Arrival {
     At(Nanos),
     /// At this time, and it was the first to request the fetch that its batch has waited for.
     Fetched(Nanos),
+    /// Before a fetch that it has waited for. A coarse clock cannot show that order, but the fetch's number does.
+    Before {
+        /// When it arrived.
+        at: Nanos,
+        /// [`ReplicaState::next_fetch`] at some time after that.
+        fetch: NonZero<u64>,
+        /// Whether it was the first to request its fetch.
+        is_first: bool,
+    },
 }
 
 impl ReplicaState {
@@ -57,27 +66,6 @@ impl ReplicaState {
         let upstream = upstream.as_deref().filter(|_| ablations::shares())?;
         let mut levels = Levels::new(view.query().scope(), &upstream.layout);
         self.attempt(upstream, view, &mut levels, arrival).ok()
-    }
-
-    /// Over verbs, serves `query` if one RDMA READ of its own shows that the state is current. For a thread that has
-    /// nothing else to do, that is faster than sharing a fetch. `wait` blocks until the READ completes, or gives up.
-    pub fn strong_by_rdma<Q: Query>(
-        &self,
-        query: &Q,
-        wait: impl FnOnce(Read, &Upstream) -> Option<u64>,
-    ) -> Option<Q::Output> {
-        let upstream = self.current();
-        let upstream = upstream.as_deref().filter(|upstream| upstream.transport == Transport::Verbs)?;
-        let word = upstream.layout.global();
-        self.stats.counts.add(FETCHES, 1);
-        let global =
-            upstream.validate(Lsn::new(wait(upstream.link.read(region::TIMESTAMPS, word), upstream)?))?;
-        self.catch_up(upstream, global);
-        let mut levels = Levels::new(query.scope(), &upstream.layout);
-        self.serve(self.log.blocking_view(query), &mut levels, Source::OwnFetch, |at| {
-            (at == word).then_some(global)
-        })
-        .ok()
     }
 
     /// Serves `query` as of `arrival` or later; none if `deadline` passes first.
@@ -142,9 +130,13 @@ impl ReplicaState {
                 if upstream.lease_left_us() == 0 || upstream.transport == Transport::Shm {
                     return Err(Interrupted::EpochLeaseExpired);
                 }
+                let (number, was_first) = match since {
+                    Arrival::Before { fetch, is_first, .. } => (fetch, is_first),
+                    _ => (self.next_fetch(), false),
+                };
                 let (id, is_first) = upstream.queue.request(levels.words(view.shard_bounds()), words_max);
                 (fetch, words_max) = (Some(id), FETCH_WORDS_MAX);
-                since = if is_first { Arrival::Fetched(arrival) } else { since };
+                since = Arrival::Before { at: arrival, fetch: number, is_first: is_first || was_first };
             }
             let span =
                 fetch.map_or_else(tracing::Span::none, |_| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
@@ -161,7 +153,7 @@ impl ReplicaState {
         }
     }
 
-    /// Tries the read lease, then fetched timestamps. Over shared memory it loads those that are missing.
+    /// Tries the read lease, then fetched timestamps. If the link allows, this thread reads those that are missing.
     #[inline]
     fn attempt<Q: Query>(
         &self,
@@ -179,6 +171,8 @@ impl ReplicaState {
         let global = self.timestamp(upstream, upstream.layout.global(), arrival);
         if let Some((lsn, _)) = global {
             self.catch_up(upstream, lsn);
+        } else if upstream.reads_directly() {
+            return self.attempt_directly(upstream, view, levels);
         }
         self.serve(view, levels, global.map_or(Source::SharedFetch, |(_, source)| source), |word| {
             let stamp = if word == upstream.layout.global() {
@@ -188,6 +182,26 @@ impl ReplicaState {
             };
             stamp.map(|(lsn, _)| lsn)
         })
+    }
+
+    /// A shard's timestamp suffices whenever the global one does, so a read that shares nothing starts there. An
+    /// unchanged shard then takes one READ, however much else is unapplied.
+    #[inline(never)]
+    fn attempt_directly<Q: Query>(
+        &self,
+        upstream: &Upstream,
+        view: View<'_, &Q>,
+        levels: &mut Levels<'_>,
+    ) -> Result<Q::Output, Blocked> {
+        levels.starts_at_shard = true;
+        let result = self.serve(view, levels, Source::OwnFetch, |word| {
+            let lsn = upstream.read_directly(word)?;
+            self.stats.counts.add(FETCHES, 1);
+            self.catch_up(upstream, lsn);
+            Some(lsn)
+        });
+        levels.starts_at_shard = false;
+        result
     }
 
     /// A valid timestamp from a fetch that was sent after `arrival` (R1, R6). Over shared memory a fetch is a
@@ -217,6 +231,10 @@ impl ReplicaState {
             (Transport::Shm, _) => Some((upstream.validate(Lsn::new(load().ok()?))?, Source::OwnFetch)),
             (_, Arrival::At(at)) => Some((upstream.fetched_since(word, at)?, Source::SharedFetch)),
             (_, Arrival::Fetched(at)) => Some((upstream.fetched_since(word, at)?, Source::OwnFetch)),
+            (_, Arrival::Before { at, fetch, is_first }) => {
+                let lsn = upstream.fetched_by(word, fetch).or_else(|| upstream.fetched_since(word, at))?;
+                Some((lsn, if is_first { Source::OwnFetch } else { Source::SharedFetch }))
+            }
             (_, Arrival::Now) => None,
         }
     }
@@ -262,6 +280,9 @@ impl ReplicaState {
     /// Waits until everything up to `lsn` is applied.
     pub async fn reaches(&self, lsn: Lsn) {
         let began = Instant::now();
+        if let Some(upstream) = self.current().as_deref().filter(|_| self.positions.applied.get() < lsn) {
+            upstream.pipeline.demand_log();
+        }
         self.positions.applied.reached(lsn).instrument(debug_span!(target: LOG_TARGET, "wait", %lsn)).await;
         self.stats.wait.record_since(began);
     }

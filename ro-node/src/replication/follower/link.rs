@@ -57,7 +57,8 @@ impl Driver {
         state.close_superseded_link();
 
         let mut stream =
-            LogStream::new(&state, &upstream, &log_region, position, welcome.ring_bytes, welcome.lease());
+            LogStream::new(&state, &upstream, &log_region, position, welcome.ring_bytes, welcome.lease())
+                .with_busy_poll(self.task.busy_poll);
         let end =
             stream.run(|| self.shared.stop.is_stopped(), TransportProber::new(&peer, better, probe_interval));
 

@@ -9,7 +9,7 @@ use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
 use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, RECEIPTS, WithFormats};
-use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, send};
+use headwater_protocol::replication::{Attach, Hello, Refusal, STEP_MAX, ToRo, ToRw, Transport, send};
 use headwater_protocol::{LastRecord, receipt};
 use headwater_security::Wire;
 use headwater_shard_log::copy;
@@ -46,9 +46,25 @@ impl Attacher {
         let mut welcome = self.welcome.clone();
         (welcome.members, welcome.shm_socket) = (self.members.list(), shm_socket);
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
+        // A verbs link takes twice as much: a staging buffer, a read buffer and two event channels.
+        if !welcome.verbs.is_empty()
+            && let Err(why) = self.reserve()
+        {
+            (welcome.verbs, welcome.no_verbs) = (Vec::new(), why);
+        }
         send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), formats))?;
 
-        match next_request(&mut stream, MESSAGE_BYTES_MAX)? {
+        let request = next_request(&mut stream, MESSAGE_BYTES_MAX)?;
+        // Not a refusal, after which the replica would try no other transport.
+        let for_verbs = match &request {
+            Some(Request::Link(ToRw::Probe { transport } | ToRw::Attach(Attach { transport, .. })))
+                if *transport == Transport::Verbs =>
+            {
+                Some(self.reserve().map_err(io::Error::other)?)
+            }
+            _ => None,
+        };
+        match request {
             None => Ok(()),
             Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, format, stream)?),
             Some(Request::Link(ToRw::Probe { transport })) => self.probe(stream, transport),
@@ -65,7 +81,7 @@ impl Attacher {
                 let replica = shipper.replica.clone();
                 let added = self.committer.replicas.embedded.add(&replica, move || {
                     shipper.run(start);
-                    drop(resources);
+                    drop((resources, for_verbs));
                 });
                 Ok(added.inspect_err(|_| replica.link.close())?)
             }

@@ -32,6 +32,7 @@ pub(super) struct ShipState {
     /// The RO's positions and clock, as last read.
     positions: [Lsn; progress::POSITIONS],
     clock: u64,
+    demand: u64,
     /// The control words, as last written.
     written: [u64; log::CONTROL_WORDS],
     /// When the clocks were last written, and the highest echo of the RO's clock.
@@ -48,11 +49,18 @@ impl ShipState {
             read_lease: LeaseRelay::default(),
             positions: [Lsn::ZERO; progress::POSITIONS],
             clock: 0,
+            demand: 0,
             written: [0; log::CONTROL_WORDS],
             beat: None,
             echoed: 0,
             announced_shutdown: false,
         }
+    }
+
+    /// Changes whenever records or a new commit LSN are posted.
+    pub(super) fn position(&self) -> u64 {
+        let [_, tail, committed, ..] = self.written;
+        tail.wrapping_add(committed)
     }
 
     /// Processes the RO's progress and posts at most one shipment. May block on the link.
@@ -99,6 +107,9 @@ impl ShipState {
         let Shipper { replica, wal, committer, heartbeat, .. } = shipper;
         let began = Instant::now();
         let [received, ..] = self.positions;
+        // M2: a read waits for a timestamp that it has seen. Loaded first, so that `appended` covers that record.
+        let demand = replica.word(progress::DEMAND);
+        let is_demanded = std::mem::replace(&mut self.demand, demand) != demand;
         let appended = wal.appended();
         let chunk = self.feed.next_chunk(wal, replica, received)?;
         let (has_chunk, tail) = (chunk.is_some(), self.feed.tail_after(chunk.as_ref()));
@@ -108,12 +119,18 @@ impl ShipState {
         let now = (due || closing || self.echoed == 0).then(lease_clock_us);
         // The RO takes a commit LSN that comes with a clock echo as proof of freshness. It must therefore cover every
         // write that a client has seen, including a batch that is applied but not yet published.
-        let committed = if now.is_some() { committer.published_after_batch() } else { committer.published() };
+        // A read can likewise see a timestamp before its batch is published.
+        let needs_batch = now.is_some() || (is_demanded && committer.published() < wal.flushed());
+        let committed = if needs_batch { committer.published_after_batch() } else { committer.published() };
         let stopping = closing && tail == committed;
         let state = if stopping { state::STOPPING } else { state::RUNNING };
         // Read after the log, because a record's condition is noted before it is appended.
         let awaited = if shipper.is_embedded { 0 } else { committer.awaited() };
-        let flags = log::UNORDERED | if shipper.grants_read_leases() { log::READ_LEASES } else { 0 };
+        let is_paced = shipper.is_embedded && committer.replicas.embedded.is_paced(&replica.progress);
+        let flags = log::UNORDERED
+            | if shipper.grants_read_leases() { log::READ_LEASES } else { 0 }
+            | if is_paced { log::PACED } else { 0 };
+        let has_new_pace = (flags ^ self.written[AWAITED]) & log::PACED != 0;
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
         let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, committed), now]);
         // The first echo is sent at once, because the RO serves no strong read without it.
@@ -122,8 +139,8 @@ impl ShipState {
         due |= stopping && self.written[STATE] != state;
         self.announced_shutdown |= stopping;
 
-        // A change of `AWAITED` alone needs no write: a new bit is sent with its record, and a cleared bit can wait.
-        if has_chunk || due || control[..AWAITED] != self.written[..AWAITED] {
+        // An awaited position needs no write: a new bit is sent with its record, and a cleared bit can wait.
+        if has_chunk || due || has_new_pace || control[..AWAITED] != self.written[..AWAITED] {
             let write = |at_word, words| Post::Write { region: region::LOG, at_word, words };
             let final_tail = if stopping { tail.get() } else { 0 };
             let unordered =
@@ -156,8 +173,8 @@ impl ShipState {
         }
 
         // An embedded replica gets later records at its next wake-up, in one batch (M2).
-        let is_paced = shipper.is_embedded && self.feed.has_sent(appended);
-        if !is_paced && (has_chunk || committer.published() != committed) {
+        let is_done = shipper.is_embedded && self.feed.has_sent(appended);
+        if !is_done && (has_chunk || committer.published() != committed) {
             return Ok(Step::Busy);
         }
         Ok(Step::Idle(self.beat.map_or(Duration::ZERO, |beat| heartbeat.saturating_sub(beat.elapsed()))))

@@ -62,12 +62,13 @@ async fn a_replica_counts_toward_the_rws_connections() {
 
 #[tokio::test]
 async fn an_invalid_option_is_named() {
-    for option in ["name", "prefixes", "newest", "memory_bytes_max"] {
+    for option in ["name", "prefixes", "newest", "busy_poll", "memory_bytes_max"] {
         let mut invalid = ReplicaOptions::default();
         match option {
             "name" => invalid.name.clear(),
             "prefixes" => invalid.prefixes = vec!["p".repeat(1000); 17],
             "newest" => invalid.newest = Some(0),
+            "busy_poll" => invalid.busy_poll = Duration::MAX,
             _ => invalid.memory_bytes_max = 0,
         }
         let error = Replica::open(Options::default(), invalid).await.err().unwrap();

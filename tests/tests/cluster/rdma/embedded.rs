@@ -1,17 +1,119 @@
 //! Embedded replicas over verbs.
 
-use headwater_embedded::{Choice, Consistency, Replica, ShardName};
-use headwater_tests::cluster::rdma_addresses;
+use std::time::Duration;
+use std::{fs, process};
 
+use futures_util::FutureExt;
+use headwater_attach::{AttachError, open_link};
+use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, ShardName, blocking};
+use headwater_protocol::replication::ReplicationPosition;
+use headwater_tests::cluster::{Cluster, eventually, rdma_addresses};
+
+use crate::busy_poll::assert_polls;
 use crate::embedded::{assert_local, assert_local_from_threads, options, over, start};
+use crate::support::shard;
+use crate::threads;
+
+fn verbs() -> ReplicaOptions {
+    let mut verbs = over(Choice::Verbs);
+    verbs.rdma = rdma_addresses().map_or(verbs.rdma, |(_, address)| address);
+    verbs
+}
+
+/// Asserts that `read` posts once, and neither sleeps nor leaves anything to another thread. A few reads may, because
+/// the host can stall an emulated device.
+fn assert_direct(read: impl Fn() -> bool) {
+    let count = |file, name| threads::field("thread-self", file, name).parse::<u64>().unwrap();
+    // Soft-RoCE posts with a `write` call, and hardware with none.
+    let counts = || (count("io", "syscw"), count("status", "voluntary_ctxt_switches"));
+    let is_direct = |_: &u32| {
+        let (before, is_served, after) = (counts(), read(), counts());
+        is_served && after.0 - before.0 <= 1 && after.1 == before.1
+    };
+    let direct = (0..100).filter(is_direct).count();
+    assert!(direct >= 90, "{direct} of 100");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn an_unchanged_shard_takes_one_round_trip_on_the_reading_thread() {
+    let (cluster, writer) = start(&[]).await;
+    writer.append(&shard("s"), "old".into()).await.unwrap();
+    // An emulated device can take longer than the default of 100 µs.
+    let mut patient = verbs();
+    patient.busy_poll = Duration::from_millis(10);
+    let replica = Replica::open(options(&cluster.rw), patient.clone()).await.unwrap();
+    let blocking =
+        tokio::task::block_in_place(|| blocking::Replica::open(options(&cluster.rw), patient).unwrap());
+    let shippers = threads::named(cluster.rw.pid(), &["ship-embedded"]);
+    let Some(_stalled) = threads::Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {
+        return;
+    };
+    let (_, lsn) = writer.append(&shard("other"), "unapplied".into()).await.unwrap();
+    let name = shard("s");
+    tokio::task::block_in_place(|| {
+        assert_direct(|| {
+            replica
+                .head(&name, Consistency::Strong)
+                .now_or_never()
+                .is_some_and(|head| head.unwrap().entry.is_some())
+        });
+        assert_direct(|| blocking.head(&name, Consistency::Strong).unwrap().entry.is_some());
+    });
+    for status in [replica.status(), blocking.status()] {
+        assert!(status.applied < lsn && status.remote_reads == 0, "{status:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
+    let ((cluster, writer), mut polling) = (start(&[("busy-poll", "1s")]).await, verbs());
+    polling.busy_poll = Duration::from_secs(1);
+    let replica = Replica::open(options(&cluster.rw), polling).await.unwrap();
+    let names = ["ship-embedded", "wake-embedded", "headwater-follo", "rdma-verbs"];
+    let threads = [cluster.rw.pid(), process::id()].map(|pid| threads::named(pid, &names)).concat();
+    assert_eq!(threads.len(), 5);
+    let head = async |level| replica.head(&shard("s"), level).await.unwrap().entry;
+    assert_polls(&threads, &writer, head).await;
+    assert_eq!(replica.status().remote_reads, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn the_rw_charges_a_link_for_its_six_files() {
+    // Two links fit, with the second one's first handshake.
+    let cluster = Cluster::start(&[("lease", "30s"), ("connections-max", "20")], &[]).await;
+    let mut peer = crate::embedded::peer(&cluster.rw).await;
+    peer.rdma = verbs().rdma;
+    let mut attach = || {
+        peer.hello.node = uuid::Uuid::new_v4();
+        open_link(&peer, ReplicationPosition::default(), Choice::Verbs, None)
+    };
+    let files = async || {
+        let is_settled = async || threads::named(cluster.rw.pid(), &["attach"]).is_empty().then_some(());
+        eventually("the handshakes end", is_settled).await;
+        fs::read_dir(format!("/proc/{}/fd", cluster.rw.pid())).unwrap().count()
+    };
+    let (_first, before) = (attach().unwrap(), files().await);
+    let _second = attach().unwrap();
+    eventually("the second link has at most six files", async || (files().await <= before + 6).then_some(()))
+        .await;
+    // A refusal would keep `auto` from trying tcp.
+    let error = attach().err().unwrap();
+    assert!(
+        matches!(&error, AttachError::NotToBeHad { why, .. } if why.contains("connections_max")),
+        "{error}"
+    );
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn async_and_blocking_reads_are_local() {
-    let ((cluster, writer), mut verbs) = (start(&[]).await, over(Choice::Verbs));
-    verbs.rdma = rdma_addresses().map_or(verbs.rdma, |(_, address)| address);
+    let ((cluster, writer), verbs) = (start(&[]).await, verbs());
     let replica = Replica::open(options(&cluster.rw), verbs.clone()).await.unwrap();
     assert_local(&replica, &writer).await;
+    assert!(threads::named(process::id(), &["rdma-events"]).is_empty(), "the events are the application's");
     // The fetch is one-sided.
     cluster.rw.pause();
     replica.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();

@@ -3,6 +3,7 @@
 //! The requests of one socket read share an arrival time, so one fetch serves them all (R1). They wait undecoded, and
 //! need no future, queue slot or wake-up of their own.
 
+use std::num::NonZero;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
@@ -29,6 +30,14 @@ const BATCH_BYTES: usize = 768;
 pub(super) struct Arrival {
     pub(super) at: Instant,
     pub(super) has_fetched: bool,
+    /// See [`Origin`](crate::Origin).
+    pub(super) fetch: Option<NonZero<u64>>,
+}
+
+impl Arrival {
+    pub(super) fn at(at: Instant) -> Arrival {
+        Arrival { at, has_fetched: false, fetch: None }
+    }
 }
 
 /// The undecoded frames of consecutive strong reads that share one timestamp fetch.
@@ -100,8 +109,9 @@ impl Deferred {
         let mut charge = gate.account().charge();
         charge.raise_to((BATCH_BYTES + bytes) as u64).inspect_err(|_| self.unaffordable = Some(at)).ok()?;
         let frames = BytesMut::from(&requests[..bytes]);
+        let arrival = Arrival { fetch: service.next_fetch(), ..Arrival::at(at) };
         let fetched = service.prefetch(&mut PeekedRead::all(&frames).filter_map(lookup), deadline);
-        let batch = Batch { frames, arrival: Arrival { at, has_fetched: false }, _charge: charge };
+        let batch = Batch { frames, arrival, _charge: charge };
         self.waiting.push(Waiting(Some(batch), fetched));
         self.len += count;
         Some(bytes)

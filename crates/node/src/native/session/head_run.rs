@@ -1,9 +1,8 @@
 //! Finds a run of heads in a session's input, and lets the role serve it.
 
-use std::time::Instant;
-
 use headwater_protocol::request::PeekedRead;
 
+use super::deferred::Arrival;
 use super::output::Output;
 use crate::request::gated::{Gated, is_traced};
 use crate::{Gate, HeadRun, Service};
@@ -12,7 +11,7 @@ use crate::{Gate, HeadRun, Service};
 #[inline]
 pub(super) fn serve(
     requests: &[u8],
-    arrival: Instant,
+    Arrival { at: arrival, fetch, .. }: Arrival,
     gate: &Gate,
     service: &Gated<impl Service>,
     output: &mut Output,
@@ -22,7 +21,8 @@ pub(super) fn serve(
         return (0, 0);
     };
     output.push_run(|out, room| {
-        let run = HeadRun::new(requests, arrival, consistency, gate, (out, room));
+        let mut run = HeadRun::new(requests, arrival, consistency, gate, (out, room));
+        run.fetch = fetch;
         service.serve_heads(&run);
         let (served, unread) = run.finish();
         if served > 0 {

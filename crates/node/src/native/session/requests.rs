@@ -77,13 +77,8 @@ impl<S: Service> Session<S> {
             && let Some((frame, arrival)) = self.deferred.pop()
         {
             self.start(frame, arrival).await?;
-            let (count, bytes) = head_run::serve(
-                self.deferred.frames(),
-                arrival.at,
-                &self.gate,
-                &self.service,
-                &mut self.output,
-            );
+            let (count, bytes) =
+                head_run::serve(self.deferred.frames(), arrival, &self.gate, &self.service, &mut self.output);
             self.deferred.consume(count, bytes);
             self.is_shedding &= self.is_saturated();
             if self.deferred.len() > 0 && slice_is_over() {
@@ -110,11 +105,11 @@ impl<S: Service> Session<S> {
                     break;
                 }
                 Next::Frame(frame) => {
-                    self.start(frame, Arrival { at, has_fetched: false }).await?;
+                    self.start(frame, Arrival::at(at)).await?;
                     if self.room_for_reads() > 0 && self.preparing.is_empty() {
                         let (_, bytes) = head_run::serve(
                             self.input.frames(),
-                            at,
+                            Arrival::at(at),
                             &self.gate,
                             &self.service,
                             &mut self.output,
@@ -138,7 +133,11 @@ impl<S: Service> Session<S> {
         if self.lane == Lane::Data && !self.stopping { room } else { 0 }
     }
 
-    async fn start(&mut self, frame: Frame, Arrival { at: arrival, has_fetched }: Arrival) -> io::Result<()> {
+    async fn start(
+        &mut self,
+        frame: Frame,
+        Arrival { at: arrival, has_fetched, fetch }: Arrival,
+    ) -> io::Result<()> {
         let (id, frame_bytes) = (frame.id, frame.body.len());
         let decoded = if !codec::is_costly(&frame) {
             codec::decode(frame)
@@ -186,7 +185,7 @@ impl<S: Service> Session<S> {
         match self.reserve(id, arrival, &admitted, frame_bytes) {
             Ok(started) => {
                 let deadline = self.limits.deadline(arrival, deadline_ms);
-                let origin = Origin { arrival, deadline, account: self.gate.account(), has_fetched };
+                let origin = Origin { arrival, deadline, account: self.gate.account(), has_fetched, fetch };
                 self.track(started, self.service.start(admitted, origin)).await;
             }
             Err(error) => self.reject(id, error),

@@ -1,3 +1,4 @@
+mod direct;
 mod fetches;
 mod leases;
 mod proof_cases;
@@ -29,6 +30,8 @@ struct TableLink {
     words: Words,
     closed: AtomicBool,
     transport: Transport,
+    /// If it has direct reads: whether they respond in time.
+    direct: Option<AtomicBool>,
     /// When each word was read.
     sampled: parking_lot::Mutex<Vec<Instant>>,
 }
@@ -61,6 +64,14 @@ impl Link for TableLink {
 
     fn load(&self, id: RegionId, word: usize) -> Option<u64> {
         futures_util::FutureExt::now_or_never(self.read(id, word))?.ok()
+    }
+
+    fn direct_readers(&self) -> usize {
+        self.direct.iter().len()
+    }
+
+    fn read_directly(&self, id: RegionId, word: usize) -> Option<u64> {
+        self.load(id, word).filter(|_| self.direct.as_ref().unwrap().load(Ordering::SeqCst))
     }
 
     fn closed(&self) -> bool {
@@ -164,11 +175,26 @@ fn attach(
     layout: Layout,
     lease_us: u64,
 ) -> (Table, Arc<TableLink>) {
+    attach_with(state, transport, layout, lease_us, None)
+}
+
+fn attach_with(
+    state: &ReplicaState,
+    transport: Transport,
+    layout: Layout,
+    lease_us: u64,
+    direct: Option<AtomicBool>,
+) -> (Table, Arc<TableLink>) {
     let words: Vec<std::sync::atomic::AtomicU64> = (0..layout.words()).map(|_| Default::default()).collect();
     let words: Words = Arc::new(words);
     let table = Table::new(words.clone(), layout, Epoch::new(1), Lsn::ZERO);
-    let link =
-        Arc::new(TableLink { words, closed: AtomicBool::new(false), transport, sampled: Default::default() });
+    let link = Arc::new(TableLink {
+        words,
+        closed: AtomicBool::new(false),
+        transport,
+        direct,
+        sampled: Default::default(),
+    });
     // No records arrive in this region, because the test applies changes directly.
     let region = Region::create("test", log::RING + 512).unwrap();
     let receiver = Receiver::new(region.clone(), log::RING, 4096, History::default(), Lsn::ZERO, 0);

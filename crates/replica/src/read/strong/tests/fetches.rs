@@ -126,7 +126,26 @@ async fn a_batch_waits_once_and_then_only_reads_that_are_behind_wait() {
     assert!(!pair.state.needs_fetch(arrival) && pair.state.needs_fetch(Instant::now()));
 }
 
+#[tokio::test]
+async fn r1_on_a_coarse_clock_a_read_accepts_its_own_fetch_and_no_earlier_one() {
+    let pair = Pair::over(Transport::Tcp, LAYOUT);
+    // No fetch is sent at a later time than this.
+    let (at, a, b) = (Nanos(u64::MAX), head("a"), head("b"));
+    let _ = pair.append("other", 0, 100);
+    pair.fetching(join_all([pair.strong(&a, at), pair.strong(&b, at)])).await;
+    assert_eq!(pair.fetches(), 1);
+
+    let _ = pair.append("b", 0, 200);
+    let arrival = Arrival::Before { at, fetch: pair.state.next_fetch(), is_first: false };
+    assert!(pair.strong_at_once(&a, arrival).is_none());
+    pair.fetching(pair.state.prefetch([a.clone()].into_iter(), Instant::now() + Duration::from_secs(600)))
+        .await;
+    assert!(pair.strong_at_once(&a, arrival).is_some());
+    assert!(pair.strong_at_once(&b, arrival).is_none(), "its word is from the first fetch");
+}
+
 #[test]
+#[allow(deprecated)]
 fn a_read_with_its_own_rdma_read_needs_the_applied_timestamp_and_the_epoch_lease() {
     let pair = Pair::over(Transport::Verbs, LAYOUT);
     let wait = |read, _: &Upstream| futures_util::FutureExt::now_or_never(read).and_then(Result::ok);

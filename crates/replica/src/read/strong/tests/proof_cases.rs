@@ -34,7 +34,7 @@ fn r1_r2_a_read_uses_the_same_fetch() {
                 let stamp = Stamp { lsn: Lsn::new(lsn), sent_at: Nanos(sent_at) };
                 match transport {
                     Transport::Shm => upstream.loaded_global().publish(stamp),
-                    _ => upstream.publish(LAYOUT.global(), stamp),
+                    _ => upstream.publish(LAYOUT.global(), stamp, 1),
                 }
             }
             let found = pair.state.timestamp(&upstream, LAYOUT.global(), Arrival::At(Nanos(arrival)));

@@ -1,0 +1,72 @@
+//! Observes single threads of a process, through `/proc` and `strace`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::{Child, Command};
+
+use headwater_tests::cluster::{eventually, report_skipped};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+
+/// The ids of the threads with one of these names. The kernel keeps 15 bytes of a name.
+pub(crate) fn named(pid: u32, names: &[&str]) -> Vec<String> {
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let has_name = |task: &fs::DirEntry| {
+        fs::read_to_string(task.path().join("comm")).is_ok_and(|name| names.contains(&name.trim()))
+    };
+    tasks.filter(has_name).map(|task| task.file_name().into_string().unwrap()).collect()
+}
+
+/// A field of `/proc/THREAD/FILE`.
+pub(crate) fn field(thread: &str, file: &str, name: &str) -> String {
+    let text = fs::read_to_string(format!("/proc/{thread}/{file}")).unwrap();
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().trim().into()
+}
+
+/// An attached `strace`.
+pub(crate) struct Trace {
+    strace: Child,
+    output: NamedTempFile,
+}
+
+impl Trace {
+    /// `None`, and a reported skip, if this host does not allow it.
+    pub(crate) async fn attach(threads: &[String], expression: &str) -> Option<Trace> {
+        let (output, mut command) = (NamedTempFile::new().unwrap(), Command::new("strace"));
+        command.args(["-qq", "-p", &threads.join(","), "-e", expression, "-o"]).arg(output.path());
+        let strace =
+            command.spawn().map_err(|error| report_skipped(format!("cannot start strace: {error}"))).ok()?;
+        let mut trace = Trace { strace, output };
+        let is_attached = eventually("strace attaches", async || match trace.strace.try_wait().unwrap() {
+            Some(_) => Some(false),
+            None => threads.iter().all(|thread| field(thread, "status", "TracerPid") != "0").then_some(true),
+        });
+        if !is_attached.await {
+            report_skipped("strace may not attach to other processes");
+            return None;
+        }
+        Some(trace)
+    }
+
+    /// Detaches, and returns how often each system call began.
+    pub(crate) fn calls(mut self) -> BTreeMap<String, usize> {
+        kill_process(Pid::from_child(&self.strace), Signal::TERM).unwrap();
+        self.strace.wait().unwrap();
+        let mut calls = BTreeMap::new();
+        for line in
+            fs::read_to_string(self.output.path()).unwrap().lines().filter(|line| !line.contains("resumed>"))
+        {
+            if let Some(name) = line.split_once('(').and_then(|(start, _)| start.split(' ').next_back()) {
+                *calls.entry(name.into()).or_default() += 1;
+            }
+        }
+        calls
+    }
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        let _ = self.strace.kill();
+        let _ = self.strace.wait();
+    }
+}
