@@ -136,7 +136,10 @@ fn program(name: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let found =
         versions.map(|version| version.path().join("bin").join(name)).filter(|path| path.exists()).max();
-    let program = found.unwrap_or_else(|| name.into());
+    // A server in PATH comes first, so that a benchmark can use a newer version than the distribution's.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let chosen = std::env::split_paths(&path).find(|dir| dir.join("initdb").exists());
+    let program = chosen.map(|dir| dir.join(name)).or(found).unwrap_or_else(|| name.into());
     let runs = Command::new(&program).arg("--version").stdout(Stdio::null()).status().is_ok();
     assert!(
         runs,

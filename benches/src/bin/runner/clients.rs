@@ -51,7 +51,7 @@ async fn connect(servers: &Running, access: Access) -> Result<Connection> {
 }
 
 /// Names of 10 bytes that no other load uses.
-fn new_shards(count: usize) -> Arc<[String]> {
+pub(crate) fn new_shards(count: usize) -> Arc<[String]> {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     (0..count).map(|_| format!("s/{:08}", NEXT.fetch_add(1, Relaxed))).collect()
 }
@@ -101,6 +101,8 @@ pub(crate) struct Clients {
     foreground: Foreground,
     background: Vec<Worker>,
     pub(crate) servers: Rc<Running>,
+    /// The shards of the measured load.
+    pub(crate) shards: Arc<[String]>,
 }
 
 impl Clients {
@@ -118,12 +120,12 @@ impl Clients {
         let shards = if shards.is_empty() { written } else { shards };
         let foreground = match load.access {
             Access::Blocking(driver) => {
-                Foreground::Blocking(BlockingReader::open(&servers, driver, load, shards).await?)
+                Foreground::Blocking(BlockingReader::open(&servers, driver, load, shards.clone()).await?)
             }
             _ => Foreground::Workers(workers(&servers, load, &shards).await?),
         };
         servers.caught_up().await;
-        Ok(Clients { foreground, background, servers })
+        Ok(Clients { foreground, background, servers, shards })
     }
 
     /// Runs both loads. The figures include CPU time per operation, and the increase of the first RO's counters.

@@ -10,6 +10,7 @@ mod engine;
 mod in_process;
 mod machine;
 mod pipeline;
+mod plot;
 mod process;
 mod raw;
 mod report;
@@ -34,6 +35,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 enum Suite {
     ReadLatency(read_latency::Args),
     ReadLimits(read_limits::Args),
+    ReadUnderWrites(read_under_writes::Args),
     Peers(peers::Args),
     Growth(growth::Args),
     Ablations(ablations::Args),
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
     let done = match &Suite::parse() {
         Suite::ReadLatency(args) => read_latency::main(args),
         Suite::ReadLimits(args) => read_limits::main(args),
+        Suite::ReadUnderWrites(args) => read_under_writes::main(args),
         Suite::Peers(args) => peers::main(args),
         Suite::Growth(args) => growth::main(args),
         Suite::Ablations(args) => ablations::main(args),

@@ -9,10 +9,11 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use benches::load::times;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use headwater_protocol::commit::Commit;
 use headwater_protocol::frame::{CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::request::{Request, RequestFrame};
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::{Consistency, ShardName, v2};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
@@ -26,11 +27,14 @@ use crate::workload::{Call, Load};
 const TIMEOUT: Timespec = Timespec { tv_sec: 30, tv_nsec: 0 };
 /// The message kind of a successful head read.
 const HEAD_RESPONSE: u8 = 129;
+/// That of a successful commit.
+const COMMITTED: u8 = 139;
 /// More than a response adds to its entry.
 const OVERHEAD_BYTES_MAX: usize = 1024;
 
 pub(crate) enum Protocol {
     Head(Consistency),
+    Append(Bytes),
     /// With the header of the expected bulk string.
     RedisGet(String),
     Http(Box<Http>),
@@ -51,6 +55,10 @@ impl Protocol {
                 let request = Request::Head { shard: ShardName::new(name)?, consistency };
                 RequestFrame { id, deadline_ms: 0, request }.encode(out);
             }
+            Protocol::Append(ref data) => {
+                let commit = Commit::new().append(&ShardName::new(name)?, data.clone());
+                v2::RequestFrame::new(id, 0, v2::Request::Commit { commit, mode: None }).encode(out);
+            }
             Protocol::Http(ref http) => out.extend(http.request(name).bytes()),
             Protocol::RedisGet(_) => {
                 out.extend(format!("*2\r\n$3\r\nGET\r\n${}\r\n{name}\r\n", name.len()).bytes())
@@ -66,7 +74,10 @@ impl Protocol {
                 let bytes = 4 + u32::from_le_bytes([a, b, c, d]) as usize;
                 (kind == HEAD_RESPONSE && bytes > entry_bytes, bytes)
             }
-            (Protocol::Head(_), _) => return Ok(None),
+            (Protocol::Append(_), &[a, b, c, d, kind, ..]) => {
+                (kind == COMMITTED, 4 + u32::from_le_bytes([a, b, c, d]) as usize)
+            }
+            (Protocol::Head(_) | Protocol::Append(_), _) => return Ok(None),
             (Protocol::Http(http), _) => match http.check(input)? {
                 Some(checked) => checked,
                 None => return Ok(None),
@@ -121,7 +132,7 @@ impl Pipeline {
         for index in 0..load.connections as u64 {
             let mut socket = TcpStream::connect(address)?;
             socket.set_nodelay(true)?;
-            if let Protocol::Head(_) = protocol {
+            if let Protocol::Head(_) | Protocol::Append(_) = protocol {
                 socket.write_all(&opening(CLIENT))?;
                 socket.read_exact(&mut [0; OPENING_BYTES])?;
             }
@@ -153,6 +164,26 @@ impl Pipeline {
             c.pending = c.pending.checked_sub(1).ok_or("a response has no request")?;
         }
         Ok(c.pending == 0)
+    }
+
+    /// Sends up to `per_s` requests per second for `duration`, on each connection in turn. Returns the actual rate.
+    pub(crate) fn run_at(&mut self, per_s: f64, duration: Duration) -> Result<f64> {
+        let (began, mut sent, count) = (Instant::now(), 0.0, self.connections.len());
+        for index in (0..count).cycle().take_while(|_| began.elapsed() < duration) {
+            self.finish(index)?;
+            self.send(index)?;
+            sent += self.depth as f64;
+            std::thread::sleep(Duration::from_secs_f64(sent / per_s).saturating_sub(began.elapsed()));
+        }
+        (0..count).try_for_each(|index| self.finish(index))?;
+        Ok(sent / began.elapsed().as_secs_f64())
+    }
+
+    fn finish(&mut self, index: usize) -> Result {
+        while self.connections[index].pending > 0 {
+            self.receive(index)?;
+        }
+        Ok(())
     }
 
     /// Sends batches for `duration`, and waits for the last ones. A read's latency is that of its batch.

@@ -15,11 +15,12 @@ pub(crate) enum Product {
     Headwater,
     /// Headwater, through its PostgreSQL endpoint.
     HeadwaterSql,
-    /// Headwater with an RO that keeps no log and runs `ro-node-ablations`.
+    /// Headwater with an RO that runs `ro-node-ablations`.
     Ablated {
         left_out: &'static str,
         shard_slots: u32,
         page_slots: u32,
+        keeps_log: bool,
     },
     Postgresql(Isolation, Standby),
     /// Two standbys; a commit waits for the flush on one.
@@ -155,11 +156,13 @@ impl Servers {
             // An emulated CPU under load misses the default deadlines.
             cluster.node_mut(0).set("lease", "2s").set("read-lease-duration", "2s");
         }
-        if let Product::Ablated { left_out, shard_slots, page_slots } = setup.product {
-            let rw = cluster.node_mut(0).set("segment-bytes", "16MiB").set("entry-bytes-max", "1MiB");
-            rw.set("shard-slots", shard_slots).set("page-slots", page_slots);
+        if let Product::Ablated { left_out, shard_slots, page_slots, keeps_log } = setup.product {
+            cluster.node_mut(0).set("shard-slots", shard_slots).set("page-slots", page_slots);
             let ro = cluster.node_mut(1).run(program(programs, "ro-node-ablations")?);
-            ro.set("data-dir", "none").set_variable("LEFT_OUT", left_out);
+            ro.set_variable("LEFT_OUT", left_out);
+            if !keeps_log {
+                ro.set("data-dir", "none");
+            }
         }
         let route = Route::new(cluster.rw().address(), setup.delay)?;
         Ok(cluster.via(route).launch().await?)

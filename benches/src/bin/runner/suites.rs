@@ -8,4 +8,5 @@ pub(crate) mod measure;
 pub(crate) mod peers;
 pub(crate) mod read_latency;
 pub(crate) mod read_limits;
+pub(crate) mod read_under_writes;
 pub(crate) mod recovery;

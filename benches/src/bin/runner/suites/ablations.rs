@@ -38,7 +38,7 @@ const VARIANTS: [Variant; 4] = [
     ("eventual", "", Access::Eventual),
 ];
 
-const DEFAULT_SLOTS: (u32, u32) = (16_384, 65_536);
+pub(super) const DEFAULT_SLOTS: (u32, u32) = (16_384, 65_536);
 const SLOTS: [u32; 5] = [64, 256, 1024, 4096, 16_384];
 
 const fn mixed(writes: usize, pick: Pick) -> Load {
@@ -90,8 +90,9 @@ pub(crate) fn main(args: &Args) -> Result {
     }
     let results = Run::new("target/ablations.jsonl", raw::ablations)?.execute(None, async |run| {
         run.rounds(&cases, async |&(transport, left_out, (shard_slots, page_slots), load, background), _| {
-            let product = Product::Ablated { left_out, shard_slots, page_slots };
-            let servers = Servers::default().get(Setup { product, ..headwater(1, transport) }).await?;
+            let product = Product::Ablated { left_out, shard_slots, page_slots, keeps_log: false };
+            let flags = &[("segment-bytes", "16MiB"), ("entry-bytes-max", "1MiB")];
+            let servers = Servers::default().get(Setup { product, flags, ..headwater(1, transport) }).await?;
             let figures =
                 Clients::connect(servers, load, background).await?.measure(lasting(duration)).await?;
             Ok(merged(per_read(figures), &json!({ "shard_slots": shard_slots, "page_slots": page_slots })))
