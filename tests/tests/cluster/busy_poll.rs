@@ -1,8 +1,8 @@
 //! The setting `busy_poll`, by counts of system calls. A sleep and a wake-up are both one.
 
-use headwater_client::{Client, Entry};
+use headwater_client::{Cas, Entry};
 use headwater_protocol::Consistency::{self, Eventual, Strong};
-use headwater_tests::cluster::{PATIENCE, eventually};
+use headwater_tests::cluster::{Node, PATIENCE, eventually};
 
 use crate::embedded::start;
 use crate::support::shard;
@@ -12,12 +12,15 @@ use crate::threads::{self, Trace};
 /// shard `s` on the replica.
 pub(crate) async fn assert_polls(
     threads: &[String],
-    writer: &Client,
+    rw: &Node,
     head: impl AsyncFn(Consistency) -> Option<Entry>,
 ) {
     const WRITES: usize = 60;
-    let replicate = async || {
-        let (seqno, _) = writer.append(&shard("s"), "new".into()).await.unwrap();
+    let (writer, mut last) = (rw.client(PATIENCE).await, None);
+    let mut replicate = async || {
+        let written = writer.compare_and_set(&shard("s"), last, "new".into()).await.unwrap();
+        let Cas::Committed(seqno, _) = written else { panic!("{written:?}") };
+        last = Some(seqno);
         let has_it = async |level| head(level).await.filter(|entry| entry.seqno == seqno);
         // A strong read could apply the record itself, or wait for it and need a wake-up.
         eventually("the record is applied", async || has_it(Eventual).await).await;
@@ -28,7 +31,7 @@ pub(crate) async fn assert_polls(
     for _ in 0..WRITES {
         replicate().await;
     }
-    // Without polling, each write takes over ten. Some remain for the start, and for locks whose holder is preempted.
+    // Without polling, each write takes at least four. Some remain for the start, and for locks whose holder is preempted.
     let calls = trace.calls();
     assert!(calls.values().sum::<usize>() < WRITES, "{calls:?}");
     for thread in threads {
@@ -40,7 +43,6 @@ pub(crate) async fn assert_polls(
 
 pub(crate) async fn assert_an_ro_polls(transport: &str) {
     let (cluster, _) = start(&[("busy-poll", "1s")]).await;
-    let writer = cluster.rw.client(PATIENCE).await;
     let mut ro = cluster.ro("ro", cluster.rw.address(), transport);
     // With a data directory, it would also wake the thread that writes its log.
     ro.set("busy-poll", "1s").set("data-dir", "none").start().await;
@@ -51,7 +53,7 @@ pub(crate) async fn assert_an_ro_polls(transport: &str) {
     assert_eq!(threads.len(), if transport == "verbs" { 4 } else { 2 });
     let reader = ro.connect().await;
     let head = async |level| reader.head(&shard("s"), level, PATIENCE).await.unwrap().entry;
-    assert_polls(&threads, &writer, head).await;
+    assert_polls(&threads, &cluster.rw, head).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

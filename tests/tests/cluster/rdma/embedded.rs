@@ -68,14 +68,14 @@ async fn an_unchanged_shard_takes_one_round_trip_on_the_reading_thread() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
-    let ((cluster, writer), mut polling) = (start(&[("busy-poll", "1s")]).await, verbs());
+    let ((cluster, _), mut polling) = (start(&[("busy-poll", "1s")]).await, verbs());
     polling.busy_poll = Duration::from_secs(1);
     let replica = Replica::open(options(&cluster.rw), polling).await.unwrap();
     let names = ["ship-embedded", "wake-embedded", "headwater-follo", "rdma-verbs"];
     let threads = [cluster.rw.pid(), process::id()].map(|pid| threads::named(pid, &names)).concat();
     assert_eq!(threads.len(), 5);
     let head = async |level| replica.head(&shard("s"), level).await.unwrap().entry;
-    assert_polls(&threads, &writer, head).await;
+    assert_polls(&threads, &cluster.rw, head).await;
     assert_eq!(replica.status().remote_reads, 0);
 }
 
