@@ -116,7 +116,16 @@ pub fn link_with_lease(
     timeout: Duration,
     lease: Duration,
 ) -> Result<Arc<dyn Link>, LinkError> {
-    let (deadline, stream) = (Instant::now() + timeout, stream.into());
+    Ok(Arc::new(open(side, stream.into(), exports, Instant::now() + timeout, lease)?))
+}
+
+fn open(
+    side: Side,
+    stream: Wire,
+    exports: Vec<Export>,
+    deadline: Instant,
+    lease: Duration,
+) -> Result<VerbsLink, LinkError> {
     let socket = stream.socket();
     socket.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let is_accepting = matches!(side, Side::Accepting(_));
@@ -157,6 +166,9 @@ pub fn link_with_lease(
         let readers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         DirectReads::connect(&endpoint, readers, &stream, deadline)?
     };
+    if is_embedded && direct.readers() == 0 {
+        tracing::info!("no RDMA queue pairs for direct reads; strong reads share fetches");
+    }
     socket
         .set_write_timeout(None)
         .and_then(|()| socket.set_nonblocking(true))
@@ -187,7 +199,7 @@ pub fn link_with_lease(
             shared.close(shared.watch());
         })
         .map_err(LinkError::io("start a thread"))?;
-    Ok(Arc::new(link))
+    Ok(link)
 }
 
 /// The thread holds only [`Shared`], so dropping the last handle can close the link and join it.

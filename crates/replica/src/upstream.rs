@@ -2,8 +2,8 @@
 
 use std::cell::RefCell;
 use std::num::NonZero;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 
 use crossbeam::utils::CachePadded;
 use headwater_attach::{Attached, layout};
@@ -50,6 +50,7 @@ pub struct Upstream {
     fetch_numbers: Box<[AtomicU64]>,
     /// If the link has direct reads: whether they are fast enough for each thread.
     direct: Option<ThreadLocal<CachePadded<RefCell<Polling>>>>,
+    reported_slow: Once,
     /// Over shared memory: the global timestamp that each thread has loaded last.
     loaded: ThreadLocal<CachePadded<LamportTimestamp>>,
     /// The duration of the epoch lease.
@@ -80,6 +81,7 @@ impl Upstream {
         let cached_words = if transport == Transport::Shm { 0 } else { layout.words() };
         Upstream {
             transport,
+            reported_slow: Once::new(),
             loaded: ThreadLocal::new(),
             direct: (link.direct_readers() > 0).then(ThreadLocal::new),
             fetch_numbers: (0..cached_words).map(|_| AtomicU64::new(0)).collect(),
@@ -200,6 +202,10 @@ impl Upstream {
         }
         let Some(value) = self.link.read_directly(region::TIMESTAMPS, word) else {
             polling.timed_out();
+            if polling.has_given_up() {
+                self.reported_slow
+                    .call_once(|| tracing::info!("RDMA READs are slow; strong reads share fetches"));
+            }
             return None;
         };
         polling.succeeded();

@@ -176,3 +176,6 @@ fn receive_numbers(stream: &Wire, deadline: Instant) -> Result<impl Iterator<Ite
     let message: [u64; READERS_MAX] = receive(stream, deadline, "receive the peer's queue pair numbers")?;
     Ok(message.into_iter().map_while(|word| u32::try_from(word).ok().filter(|number| *number != 0)))
 }
+
+#[cfg(test)]
+mod tests;

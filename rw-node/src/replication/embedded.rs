@@ -137,6 +137,10 @@ impl Embedded {
 
     /// Call this with each change of `attached`, under its lock.
     fn list(&self, attached: &[Arc<Replica>]) {
+        if attached.len() > UNPACED_MAX && !self.has_rounds() {
+            let replicas = attached.len();
+            tracing::info!(replicas, "shipping to embedded replicas in rounds, without busy polling");
+        }
         self.progress.store(Arc::new(attached.iter().map(|replica| replica.progress.clone()).collect()));
     }
 

@@ -19,6 +19,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     keep.name = flags["--name"].into();
     keep.transport = serde_json::from_value(flags["--transport"].into())?;
     keep.read_lease = flags["--read-lease"].parse()?;
+    if let Some(address) = flags.get("--direct-reads") {
+        // An emulated device can be too slow for direct reads by default.
+        (keep.rdma, keep.busy_poll) = (address.to_string(), std::time::Duration::from_millis(2));
+    }
     let ready = || std::fs::write(flags["--ready-file"], "").expect("the ready file can be written");
     headwater_tests::application::run(flags["--listen"], options, keep, ready);
     Ok(())

@@ -88,7 +88,7 @@ impl Node {
 
     /// Another program with this node's directory and history, not started yet. It gets the cluster's credentials,
     /// but its own clients need none.
-    pub(crate) fn companion(&self, program: &'static str, name: &str) -> Node {
+    pub fn companion(&self, program: &'static str, name: &str) -> Node {
         let mut companion = Node::new(program, &self.dir, name);
         for (from, to) in [("secret-file", "cluster-secret-file"), ("tls-ca", "cluster-tls-ca")] {
             companion.flags.extend(self.flags.get(from).map(|path| (to, path.clone())));

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// How long after sending a fetch the thread polls. It serves its other tasks meanwhile.
+/// How long after sending a tcp fetch the thread polls. It serves its other tasks meanwhile.
 pub(super) const POLL_MAX: Duration = Duration::from_micros(100);
 const SKIPS_MAX: u32 = 1024;
 
@@ -22,6 +22,11 @@ impl Polling {
         let polls = self.skips == 0;
         self.skips = self.skips.saturating_sub(1);
         polls
+    }
+
+    /// Whether the link has been too slow for so long that it is hardly polled.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.backoff == SKIPS_MAX
     }
 
     pub(crate) fn succeeded(&mut self) {
@@ -54,8 +59,10 @@ mod tests {
     fn a_slow_link_is_rarely_polled_until_it_is_fast_again() {
         let mut polling = Polling::default();
         assert!(polls(&mut polling, 100_000, |_| false) < 110);
+        assert!(polling.has_given_up());
         polls(&mut polling, SKIPS_MAX, |_| true);
         assert_eq!(polls(&mut polling, 100, |_| true), 100);
+        assert!(!polling.has_given_up());
     }
 
     #[test]

@@ -46,6 +46,7 @@ pub enum Arrival {
     /// At this time.
     At(Nanos),
     /// At this time, and it was the first to request the fetch that its batch has waited for.
+    #[deprecated(note = "use `Arrival::Before`")]
     Fetched(Nanos),
     /// Before a fetch that it has waited for. A coarse clock cannot show that order, but the fetch's number does.
     Before {
@@ -230,6 +231,7 @@ impl ReplicaState {
             }
             (Transport::Shm, _) => Some((upstream.validate(Lsn::new(load().ok()?))?, Source::OwnFetch)),
             (_, Arrival::At(at)) => Some((upstream.fetched_since(word, at)?, Source::SharedFetch)),
+            #[allow(deprecated)]
             (_, Arrival::Fetched(at)) => Some((upstream.fetched_since(word, at)?, Source::OwnFetch)),
             (_, Arrival::Before { at, fetch, is_first }) => {
                 let lsn = upstream.fetched_by(word, fetch).or_else(|| upstream.fetched_since(word, at))?;

@@ -5,9 +5,13 @@ use std::{fs, process};
 
 use futures_util::FutureExt;
 use headwater_attach::{AttachError, open_link};
+use headwater_client::Promotion;
 use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, ShardName, blocking};
+use headwater_harness::application::{PROGRAM, until_local};
+use headwater_protocol::Served;
 use headwater_protocol::replication::ReplicationPosition;
-use headwater_tests::cluster::{Cluster, eventually, rdma_addresses};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually, rdma_addresses};
+use headwater_tests::promotion::promote;
 
 use crate::busy_poll::assert_polls;
 use crate::embedded::{assert_local, assert_local_from_threads, options, over, start};
@@ -120,4 +124,33 @@ async fn async_and_blocking_reads_are_local() {
     cluster.rw.resume();
     assert_eq!((&*replica.status().transport, replica.status().remote_reads), ("verbs", 0));
     tokio::task::block_in_place(|| assert_local_from_threads(options(&cluster.rw), verbs));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn direct_reads_are_linearizable_across_a_failover() {
+    let mut cluster =
+        Cluster::start_of_equals(&[("commit", "flushed 1"), ("lease", "2s")], &["verbs"; 2]).await;
+    let (mut load, mut application) = (cluster.load(3), cluster.rw.companion(PROGRAM, "app-verbs"));
+    load.pace(Duration::from_millis(20));
+    load.writer_of(&Vec::from_iter(cluster.nodes()), 300).await;
+    application.set("nodes", Vec::from_iter(cluster.nodes().map(|node| node.address())).join(","));
+    application.set("transport", "verbs").set("read-lease", false).set("direct-reads", verbs().rdma).spawn();
+    application.serves().await.unwrap();
+    load.application_readers(&application, 1);
+    load.writes(20).await;
+    until_local(&application, &load).await.unwrap();
+
+    // The device of a frozen RW still serves READs, of timestamps that the promotion makes stale (R6).
+    cluster.rw.pause();
+    promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
+    load.writes(20).await;
+    until_local(&application, &load).await.unwrap();
+    cluster.rw.kill();
+    assert!(load.stop().await.assert_linearizable().strong_reads >= 60);
+    // Without writes, a shared fetch would be served at the global level.
+    let reader = application.connect().await;
+    let level =
+        async || reader.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap().reflects.served;
+    eventually("a direct read", async || (level().await == Served::Shard).then_some(())).await;
 }
