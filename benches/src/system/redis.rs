@@ -8,6 +8,9 @@ use redis::{Client, RedisError, Value, cmd};
 
 use super::{Failure, Reads};
 
+const REDIS: &str = "redis-server";
+const DURABLE: &str = "--appendonly yes --appendfsync always";
+
 /// Redis with one replica and `appendfsync always`. It can still lose acknowledged writes, and its replica can be
 /// stale. It is therefore only a lower bound on the cost of an in-memory log with a flush.
 pub struct Redis {
@@ -19,9 +22,8 @@ impl Redis {
     /// Starts both servers, with their data in `dir`.
     pub async fn start(dir: &Path) -> Result<Redis, Failure> {
         let mut redis = Redis { processes: Vec::new(), ports: Vec::new() };
-        let durable = "--appendonly yes --appendfsync always";
-        redis.spawn(dir, durable)?;
-        redis.spawn(dir, &format!("{durable} --replicaof 127.0.0.1 {}", redis.ports[0]))?;
+        redis.spawn(REDIS, dir, DURABLE)?;
+        redis.spawn(REDIS, dir, &format!("{DURABLE} --replicaof 127.0.0.1 {}", redis.ports[0]))?;
         eventually("Redis and its replica serve", async || {
             let mut replica = redis.open(1).await.ok()?;
             let role: Value = cmd("ROLE").query_async(&mut replica).await.ok()?;
@@ -33,23 +35,33 @@ impl Redis {
 
     /// Starts one server, without a replica or persistence, so that nothing slows its reads.
     pub async fn in_memory(dir: &Path) -> Result<Redis, Failure> {
+        Redis::alone(REDIS, dir, "--appendonly no").await
+    }
+
+    /// Starts one Valkey server that flushes each write, and never rewrites its log.
+    pub async fn valkey(dir: &Path) -> Result<Redis, Failure> {
+        Redis::alone("valkey-server", dir, &format!("{DURABLE} --auto-aof-rewrite-percentage 0")).await
+    }
+
+    async fn alone(program: &str, dir: &Path, flags: &str) -> Result<Redis, Failure> {
         let mut redis = Redis { processes: Vec::new(), ports: Vec::new() };
-        redis.spawn(dir, "--appendonly no")?;
+        redis.spawn(program, dir, flags)?;
         eventually("Redis serves", async || redis.open(0).await.ok()).await;
         Ok(redis)
     }
 
-    fn spawn(&mut self, dir: &Path, flags: &str) -> Result<(), Failure> {
+    fn spawn(&mut self, program: &str, dir: &Path, flags: &str) -> Result<(), Failure> {
         let port = free_port();
         let home = dir.join(format!("redis-{port}"));
         std::fs::create_dir(&home).map_err(|e| format!("Redis: {e}"))?;
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
             .args(flags.split(' '));
         command.current_dir(home).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process =
-            command.spawn().map_err(|e| format!("cannot start Redis (Debian package redis-server): {e}"));
+        let process = command
+            .spawn()
+            .map_err(|e| format!("cannot start {program}; install the package of that name: {e}"));
         self.processes.push(process?);
         self.ports.push(port);
         Ok(())

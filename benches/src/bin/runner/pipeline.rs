@@ -2,6 +2,7 @@
 //!
 //! One thread sends pre-encoded requests. Each connection sends a batch, and waits for all its responses.
 
+pub(crate) mod delivery;
 mod http;
 
 use std::io::{Read, Write};
@@ -37,6 +38,7 @@ pub(crate) enum Protocol {
     Append(Bytes),
     /// With the header of the expected bulk string.
     RedisGet(String),
+    RedisXadd(Bytes),
     Http(Box<Http>),
 }
 
@@ -47,6 +49,16 @@ impl Protocol {
 
     pub(crate) fn http(call: Call, entry_bytes: usize) -> Protocol {
         Protocol::Http(Http::new(call, entry_bytes).into())
+    }
+
+    fn connect(&self, address: &str) -> Result<TcpStream> {
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        if let Protocol::Head(_) | Protocol::Append(_) = self {
+            socket.write_all(&opening(CLIENT))?;
+            socket.read_exact(&mut [0; OPENING_BYTES])?;
+        }
+        Ok(socket)
     }
 
     fn encode(&self, id: u64, name: &str, out: &mut BytesMut) -> Result {
@@ -60,6 +72,9 @@ impl Protocol {
                 v2::RequestFrame::new(id, 0, v2::Request::Commit { commit, mode: None }).encode(out);
             }
             Protocol::Http(ref http) => out.extend(http.request(name).bytes()),
+            Protocol::RedisXadd(ref data) => {
+                out.extend(redis::cmd("XADD").arg(&[name, "*", "d"]).arg(&data[..]).get_packed_command())
+            }
             Protocol::RedisGet(_) => {
                 out.extend(format!("*2\r\n$3\r\nGET\r\n${}\r\n{name}\r\n", name.len()).bytes())
             }
@@ -77,7 +92,11 @@ impl Protocol {
             (Protocol::Append(_), &[a, b, c, d, kind, ..]) => {
                 (kind == COMMITTED, 4 + u32::from_le_bytes([a, b, c, d]) as usize)
             }
-            (Protocol::Head(_) | Protocol::Append(_), _) => return Ok(None),
+            (Protocol::RedisXadd(_), &[b'$', tens @ b'1'..=b'9', ones @ b'0'..=b'9', ..]) => {
+                (true, "$00\r\n\r\n".len() + usize::from(10 * (tens - b'0') + (ones - b'0')))
+            }
+            (Protocol::RedisXadd(_), [_, _, _, ..]) => (false, 0),
+            (Protocol::Head(_) | Protocol::Append(_) | Protocol::RedisXadd(_), _) => return Ok(None),
             (Protocol::Http(http), _) => match http.check(input)? {
                 Some(checked) => checked,
                 None => return Ok(None),
@@ -130,12 +149,7 @@ impl Pipeline {
         }
         let (epoll, mut connections) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Vec::new());
         for index in 0..load.connections as u64 {
-            let mut socket = TcpStream::connect(address)?;
-            socket.set_nodelay(true)?;
-            if let Protocol::Head(_) | Protocol::Append(_) = protocol {
-                socket.write_all(&opening(CLIENT))?;
-                socket.read_exact(&mut [0; OPENING_BYTES])?;
-            }
+            let socket = protocol.connect(address)?;
             epoll::add(&epoll, &socket, epoll::EventData::new_u64(index), epoll::EventFlags::IN)?;
             let (input, sent_at) = (vec![0; depth * (load.entry_bytes + OVERHEAD_BYTES_MAX)], Instant::now());
             connections.push(Connection { socket, input, received: 0, parsed: 0, pending: 0, sent_at });
@@ -210,6 +224,7 @@ impl Pipeline {
         }
         let kind = match &self.protocol {
             Protocol::Http(http) if http.call == Call::Append => "writes",
+            Protocol::Append(_) | Protocol::RedisXadd(_) => "writes",
             _ => "reads",
         };
         Ok(json!({ kind: summary(&latencies, began.elapsed()), "operations": latencies.len() }))
@@ -258,5 +273,6 @@ mod tests {
     #[test]
     fn only_a_complete_redis_value_counts() {
         check(Protocol::redis(256), format!("$256\r\n{:256}\r\n", "").as_bytes(), [b"$-1\r\n", b"-ERR\r\n"]);
+        check(Protocol::RedisXadd(Bytes::new()), b"$15\r\n1700000000000-0\r\n", [b"$-1\r\n", b"-ERR\r\n"]);
     }
 }

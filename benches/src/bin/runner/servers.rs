@@ -29,6 +29,7 @@ pub(crate) enum Product {
     Etcd3,
     Redis,
     RedisInMemory,
+    Valkey,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -138,6 +139,7 @@ impl Servers {
             Product::Etcd3 if setup.delay.is_zero() => System::Etcd(Etcd::with_followers(dirs).await?),
             Product::Etcd3 => System::Etcd(Etcd::with_remote_follower(dirs.primary, setup.delay).await?),
             Product::RedisInMemory => System::Redis(Redis::in_memory(dirs.primary).await?),
+            Product::Valkey => System::Redis(Redis::valkey(dirs.primary).await?),
             Product::Redis => System::Redis(Redis::start(dirs.primary).await?),
         })
     }

@@ -10,3 +10,4 @@ pub(crate) mod read_latency;
 pub(crate) mod read_limits;
 pub(crate) mod read_under_writes;
 pub(crate) mod recovery;
+pub(crate) mod write_limits;

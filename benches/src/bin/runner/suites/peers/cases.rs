@@ -29,6 +29,8 @@ const PG_SERIALIZABLE: System =
     ("PostgreSQL, SERIALIZABLE", peer(Product::Postgresql(Isolation::Serializable, Standby::None)));
 const PG_STANDBY: System = ("PostgreSQL, standby", postgresql(Standby::RemoteApply));
 const REDIS: System = ("Redis", peer(Product::Redis));
+/// Runs only if `--systems` names it, because older distributions do not package it.
+const VALKEY: System = ("Valkey", peer(Product::Valkey));
 
 pub(super) const SINGLE: &str = "single";
 pub(super) const VISIBLE: &str = "visible";
@@ -77,7 +79,7 @@ const fn fresh(shards: usize, access: Access) -> Job {
 }
 
 const WRITERS: &[System] =
-    &[PG, LONE, ETCD, PG_QUORUM, FLUSHED, ETCD_3, SHM, SQL, TCP, PG_SERIALIZABLE, PG_STANDBY, REDIS];
+    &[PG, LONE, ETCD, PG_QUORUM, FLUSHED, ETCD_3, SHM, SQL, TCP, PG_SERIALIZABLE, PG_STANDBY, REDIS, VALKEY];
 const BOTH_BUILDS: &[System] = &[LONE, BASELINE_LONE, FLUSHED, BASELINE_FLUSHED];
 const READERS: &[System] = &[SHM, PG, ETCD, TCP, ETCD_3];
 
@@ -89,7 +91,7 @@ const ENTRIES: &[Entry] = &[
     (SINGLE, cas(1, 1), &[SHM, LONE], 2, None),
     (SINGLE, Job::Machine(machine::flush), &[SHM, LONE], 2, Some("fdatasync")),
     (SINGLE, Job::Machine(machine::round_trip), &[SHM, LONE], 2, Some("round trip")),
-    (SINGLE, cas(1, 1), &[PG, ETCD, PG_QUORUM, FLUSHED, ETCD_3], 0, None),
+    (SINGLE, cas(1, 1), &[VALKEY, PG, ETCD, PG_QUORUM, FLUSHED, ETCD_3], 0, None),
     (COMMIT_LOCAL, commit(CommitMode::Local), &[TCP], 1, None),
     (COMMIT_FLUSHED, commit(CommitMode::Flushed(1)), &[TCP, SHM], 2, None),
     (COMMIT_LOCAL, commit(CommitMode::Local), &[SHM], 1, None),
@@ -128,7 +130,8 @@ pub(super) fn selected(args: &Args, rounds: usize) -> Result<Vec<Case<Task>>> {
     for &(scenario, job, systems, quick, name) in ENTRIES.iter().filter(|entry| wants(entry.0)) {
         let systems =
             if args.quick { &systems[..quick] } else { systems }.iter().filter(|(system, setup)| {
-                (args.systems.is_empty() || args.systems.iter().any(|word| selects(word, system)))
+                ((args.systems.is_empty() && *system != VALKEY.0)
+                    || args.systems.iter().any(|word| selects(word, system)))
                     && (args.baseline.is_some() || !setup.is_baseline)
             });
         for &(system, setup) in systems.take(name.map_or(usize::MAX, |_| 1)) {
