@@ -26,8 +26,7 @@
 //! | `wal-copy` | Flushes the received log. | Its queue |
 //! | `transport-probe`, on demand | Probes for a better transport. | The network |
 //!
-//! A busy follower yields and polls a few more times before it sleeps. The overview of `headwater-rw-node`
-//! lists the threads that both roles have.
+//! The overview of `headwater-rw-node` lists the threads that both roles have.
 
 mod config;
 mod initial_state;

@@ -5,6 +5,6 @@
 
 pub(crate) mod replicas;
 pub(crate) mod embedded;
-mod ship;
+pub(crate) mod ship;
 pub(crate) mod rdma_listener;
 pub(crate) mod attach;

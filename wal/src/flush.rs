@@ -29,7 +29,7 @@ const LONGEST_BATCH_BYTES: u64 = 2 * ENTRY_BYTES_MAX as u64;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After a batch, the flusher yields and polls this many times before it sleeps: clients that were just acknowledged
-/// often write again at once.
+/// often write again at once. [`Wal::set_urgent`] turns that off.
 const YIELDS: usize = 3;
 
 /// Writers flush inline only if the previous flush took less than this. Above it, the two saved thread wake-ups no
@@ -216,6 +216,12 @@ impl Wal {
         Some(InlineFlush(self))
     }
 
+    /// Sets whether reads wait for unflushed records. The flusher then sleeps between batches instead of yielding: on a
+    /// busy CPU, a woken thread runs sooner than one that has yielded. Its batches are smaller in return.
+    pub fn set_urgent(&self, is_urgent: bool) {
+        self.flusher.is_urgent.store(is_urgent, Ordering::Relaxed);
+    }
+
     /// Flushes one batch under the flush lock. Returns false if the log has ended.
     fn flush_batch(&self) -> bool {
         let mut slot = self.flusher.batch_writer.lock();
@@ -289,10 +295,11 @@ impl Wal {
     }
 
     fn more_after_yielding(&self) -> bool {
-        (0..YIELDS).any(|_| {
-            thread::yield_now();
-            self.appended() > self.flushed()
-        })
+        !self.flusher.is_urgent.load(Ordering::Relaxed)
+            && (0..YIELDS).any(|_| {
+                thread::yield_now();
+                self.appended() > self.flushed()
+            })
     }
 
     /// Parks until notified or `until`. It arms the doorbell before the last check for work, so no wake-up is lost.

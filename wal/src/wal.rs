@@ -97,6 +97,8 @@ pub(crate) struct FlusherState {
     pub(crate) batch_writer: Mutex<Option<BatchWriter>>,
     /// The duration of the previous flush, which decides whether a writer does the next one inline.
     pub(crate) last_flush_ns: AtomicU64,
+    /// See [`Wal::set_urgent`].
+    pub(crate) is_urgent: std::sync::atomic::AtomicBool,
 }
 
 /// Wakes the flusher, without a system call while it is busy.
@@ -306,6 +308,7 @@ impl Wal {
                 parker: Mutex::new(Some(parker)),
                 batch_writer: Mutex::new(None),
                 last_flush_ns: AtomicU64::new(0),
+                is_urgent: false.into(),
             },
             dir,
         });

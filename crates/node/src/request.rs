@@ -21,3 +21,4 @@ pub(crate) mod feed;
 pub(crate) mod service;
 pub(crate) mod gated;
 pub(crate) mod current;
+pub(crate) mod uncommitted;

@@ -24,8 +24,6 @@ use crate::upstream::Upstream;
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// How long a leaving RO waits for the RW to confirm the release of its read lease.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
-/// After a record, the thread polls this many times, yielding in between, before it sleeps.
-const POLLS: u32 = 4;
 /// Progress that no commit awaits is reported at most this often. Over a network, each report costs the RW a wake-up.
 const REPORT_INTERVAL: Duration = Duration::from_millis(2);
 /// Progress is reported at the latest when 1 / `ROOM_PARTS` of the ring buffer has become free.
@@ -171,7 +169,7 @@ impl<'a> LogStream<'a> {
         mut stop: impl FnMut() -> bool,
         mut prober: TransportProber,
     ) -> Result<Infallible, LinkEnd> {
-        let (mut poller, mut polls) = (Poller::new(&*self.upstream.link, self.region, self.busy_poll), 0);
+        let mut poller = Poller::new(&*self.upstream.link, self.region, self.busy_poll);
         loop {
             let seen = self.region.rings();
             if stop() {
@@ -186,7 +184,6 @@ impl<'a> LogStream<'a> {
             // Unlike `has_moved`, the positions include the steps of readers.
             poller.stepped(self.received.get().wrapping_add(self.applied.get()));
             if has_moved {
-                polls = if self.busy_poll.is_zero() { POLLS } else { 0 };
                 continue;
             }
             if self.is_complete() {
@@ -202,13 +199,8 @@ impl<'a> LogStream<'a> {
             } else if self.rw_clock.1.elapsed() > self.silence_max {
                 return Err(LinkEnd::Silent);
             }
-            if polls > 0 {
-                polls -= 1;
-                std::thread::yield_now();
-            } else {
-                let pause = if self.awaits_eviction { Duration::ZERO } else { self.until_next_report() };
-                poller.wait(seen, pause.max(Duration::from_millis(1)));
-            }
+            let pause = if self.awaits_eviction { Duration::ZERO } else { self.until_next_report() };
+            poller.wait(seen, pause.max(Duration::from_millis(1)));
         }
     }
 

@@ -10,11 +10,11 @@ use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in};
-use headwater_node::{Handled, Reply, lease_clock_us};
+use headwater_node::{Acknowledger, Handled, Reply, Uncommitted, lease_clock_us};
 use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::status::ElectionFloor;
-use headwater_protocol::{Epoch, Error};
+use headwater_protocol::{Epoch, Error, Lsn};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -121,6 +121,14 @@ impl Fence {
             || is_confirmed(self.confirmed_at(), now, self.lease)
     }
 
+    fn check(&self, reply: Reply) -> Reply {
+        if self.holds() { reply } else { withheld(reply) }
+    }
+
+    fn check_later(self: Arc<Self>, reply: BoxFuture<'static, Reply>) -> BoxFuture<'static, Reply> {
+        reply.map(move |reply| self.check(reply)).boxed()
+    }
+
     fn confirmed_at(&self) -> Option<Duration> {
         self.key.as_ref()?;
         let Committer { settings, replicas, wal, .. } = &*self.committer;
@@ -180,16 +188,22 @@ fn instant(clock_us: u64) -> Option<Duration> {
 /// Passes a response on if no other node can be the RW once it is ready. A thread that stalls after this check still
 /// sends what was true at some moment between the request and the response.
 pub(crate) fn guarded(fence: &Arc<Fence>, handled: Handled) -> Handled {
-    let check = |fence: &Fence, response| {
-        if fence.holds() { response } else { withheld(response) }
-    };
     match handled {
-        Handled::Now(response) => Handled::Now(check(fence, response)),
-        Handled::Later(later) => {
-            let fence = fence.clone();
-            Handled::Later(later.map(move |response| check(&fence, response)).boxed())
-        }
+        Handled::Now(response) => Handled::Now(fence.check(response)),
+        Handled::Later(later) => Handled::Later(fence.clone().check_later(later)),
+        Handled::Committing(write, _) => Handled::Committing(write, fence.clone()),
         other => other,
+    }
+}
+
+impl Acknowledger for Fence {
+    fn may_acknowledge(&self, lsn: Lsn) -> bool {
+        self.committer.may_acknowledge(lsn) && self.holds()
+    }
+
+    fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
+        let reply = self.committer.clone().acknowledge(write);
+        self.check_later(reply)
     }
 }
 
@@ -215,3 +229,6 @@ fn withheld(reply: Reply) -> Reply {
         _ => Error::NotWritable { rw: String::new() },
     })
 }
+
+#[cfg(test)]
+mod tests;

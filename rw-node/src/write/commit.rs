@@ -27,7 +27,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -97,6 +97,8 @@ pub(crate) struct Committer {
     pub(crate) stages: Stages,
     /// The last applied record, at which a checkpoint can begin.
     last: Mutex<LastRecord>,
+    /// See [`Committer::is_batching`].
+    is_batching: AtomicBool,
     /// Held while a batch goes through the steps. Read leases are granted and ended only under it (L4).
     commit_lock: Mutex<()>,
     /// Held only briefly, so that a status does not wait for a batch (C2). Never taken before `commit_lock`.
@@ -136,6 +138,7 @@ impl Committer {
             visible,
             stages,
             last,
+            is_batching: AtomicBool::new(false),
             commit_lock: Mutex::new(()),
             read_leases,
         }
@@ -160,6 +163,11 @@ impl Committer {
 
     pub(crate) fn last(&self) -> LastRecord {
         *self.last.lock()
+    }
+
+    /// Whether the last batch had several records, so that further writes are likely to join the next.
+    pub(crate) fn is_batching(&self) -> bool {
+        self.is_batching.load(Ordering::Relaxed)
     }
 
     /// Whether the recovered log is committed. No later record commits before it.
@@ -188,8 +196,8 @@ impl Committer {
             }
         }
         let can_fall_back = mode != default && mode != CommitMode::Local;
-        let from = deadline.min(Instant::now() + FALLBACK_AFTER_MAX);
-        Ok(CommitCondition { mode, fallback: can_fall_back.then_some((from, default)) })
+        let from = || deadline.min(Instant::now() + FALLBACK_AFTER_MAX);
+        Ok(CommitCondition { mode, fallback: can_fall_back.then(|| (from(), default)) })
     }
 
     /// Called when RO positions or the commit quorum change, or a deadline passes. That matters only if ROs are
@@ -213,6 +221,8 @@ impl Committer {
         }
         let committed = self.is_confirmed().then(|| self.published());
         let gate = self.read_leases().update(LogPositions { flushed, committed });
+        // L10: a lease holder's reads wait for the records that it has received.
+        self.wal.set_urgent(gate.is_some());
         if self.is_confirmed() {
             let (batch, to) = self.writer.take(flushed, |record| {
                 gate.is_none_or(|gate| record.lsn <= gate) && record.condition.is_met(record.lsn, &positions)
@@ -263,6 +273,7 @@ impl Committer {
         batch.iter().for_each(|record| record.write.stamp(&self.table, record.lsn));
         self.table.stamp_global(to);
 
+        self.is_batching.store(batch.len() > 1, Ordering::Relaxed);
         let last = batch.last().map(|record| record.last);
         let mut visible = Vec::with_capacity(batch.len());
         for record in batch {
@@ -341,4 +352,4 @@ impl Committer {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
-use headwater_node::{Handled, Reply, unblock};
+use futures_util::future::{BoxFuture, FutureExt};
+use headwater_node::{Acknowledger, Handled, Reply, Uncommitted, unblock};
 use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tracing::debug_span;
@@ -68,6 +68,12 @@ impl Committer {
         let applied = applied.filter(|_| is_write);
         if self.visible().get() >= after && applied.is_none() && !may_have_fallen_back(is_write, &condition) {
             return Handled::Now(self.if_current(reply, basis));
+        }
+        if basis == Basis::Record && applied.is_none() && condition.fallback.is_none() {
+            return Handled::Committing(
+                Uncommitted::new(reply, after, condition.mode, deadline),
+                self.clone(),
+            );
         }
         if let Some((from, _)) = condition.fallback.filter(|_| is_write) {
             self.fall_back(after, from);
@@ -141,6 +147,22 @@ impl Committer {
                 unblock(|| committer.advance_if_awaited()).await;
             }
         });
+    }
+}
+
+impl Acknowledger for Committer {
+    fn may_acknowledge(&self, lsn: Lsn) -> bool {
+        self.visible().get() >= lsn
+    }
+
+    fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
+        Box::pin(async move {
+            if self.may_acknowledge(write.lsn) || self.wait_visible(write.lsn, write.deadline).await {
+                return write.reply;
+            }
+            let condition = CommitCondition { mode: write.mode, fallback: None };
+            not_visible(true, write.lsn, &condition, self.waits_for_holders()).into()
+        })
     }
 }
 

@@ -243,7 +243,7 @@ pub(crate) struct Writer {
 
 struct State {
     appender: Appender,
-    tentative: HashMap<ShardName, Tentative>,
+    tentative: HashMap<ShardName, Tentative, foldhash::fast::RandomState>,
     /// The names and LSNs of tombstones whose expiry is appended. It may outlast them.
     expiring: HashMap<ShardName, Lsn>,
     /// The LSN of this epoch's last expiry.
@@ -275,7 +275,7 @@ impl Writer {
         let gate = FormatGate::new(appender.wal().dir().clone(), log.format());
         let state = State {
             appender,
-            tentative: HashMap::new(),
+            tentative: HashMap::default(),
             expiring: HashMap::new(),
             last_expiry: Lsn::ZERO,
             in_flight: VecDeque::new(),

@@ -10,6 +10,7 @@ mod input;
 mod lane;
 mod output;
 mod requests;
+mod write_queue;
 
 use std::collections::HashMap;
 use std::io;
@@ -33,6 +34,7 @@ use input::Input;
 pub(crate) use lane::Lane;
 use output::Output;
 use requests::{Pending, Started};
+use write_queue::WriteQueue;
 
 /// The limit on one connection's requests in flight, excluding watches. Further requests stay in the socket.
 const IN_FLIGHT_MAX: usize = 4096;
@@ -75,6 +77,7 @@ pub(crate) struct Session<S> {
     /// Requests that await a reply. Invariant: it has one [`Pending::Watch`] for each entry of `watches`.
     pending: InFlight<Pending>,
     deferred: Deferred,
+    writes: WriteQueue,
     watches: HashMap<u64, AbortHandle>,
     /// At most one [`Handled::Preparing`] request; later ones wait for it. It has its own task, so that it makes
     /// progress, and releases its locks, while the session awaits something else.
@@ -100,6 +103,7 @@ impl<S: Service> Session<S> {
             output: Output::new(account),
             pending: InFlight::default(),
             deferred: Deferred::default(),
+            writes: WriteQueue::new(account),
             watches: HashMap::new(),
             preparing: JoinSet::new(),
             pending_bytes: 0,
@@ -165,7 +169,7 @@ impl<S: Service> Session<S> {
             let unsent = !self.output.is_empty() || needs_flush;
             // Only the data lane executes writes. The others run on the listener thread, which must not flush (C2).
             if self.lane == Lane::Data {
-                self.service.settle(self.pending.len() <= 1 && !unsent);
+                self.service.settle(self.pending.len() + self.writes.len() <= 1 && !unsent);
             }
             let has_more = taken?;
             if self.is_paused() {
@@ -247,7 +251,7 @@ impl<S: Service> Session<S> {
     }
 
     fn in_flight(&self) -> usize {
-        self.pending.len() + self.deferred.len()
+        self.pending.len() + self.deferred.len() + self.writes.len()
     }
 
     fn is_idle(&self) -> bool {

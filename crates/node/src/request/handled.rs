@@ -1,6 +1,7 @@
 //! What a role knows of a request's sender, and how it returns the reply.
 
 use std::num::NonZero;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -8,8 +9,8 @@ use futures_util::stream::{BoxStream, StreamExt};
 use headwater_protocol::Error;
 use tracing::{Instrument, Span};
 
-use crate::Reply;
 use crate::memory::Account;
+use crate::{Acknowledger, Reply, Uncommitted};
 
 /// When a request arrived, and from which connection.
 #[derive(Clone, Copy)]
@@ -45,6 +46,8 @@ pub enum Handled {
     Stream(BoxStream<'static, Reply>),
     /// Long work that must end before the connection's next request starts, so that writes keep their order.
     Preparing(BoxFuture<'static, Handled>),
+    /// Like [`Handled::Later`], for a write that can share its wait with the connection's other writes.
+    Committing(Uncommitted, Arc<dyn Acknowledger>),
 }
 
 impl Handled {
@@ -58,6 +61,7 @@ impl Handled {
         match self.prepared().await {
             Handled::Now(reply) => reply,
             Handled::Later(reply) => reply.await,
+            Handled::Committing(write, acknowledger) => acknowledger.acknowledge(write).await,
             Handled::Stream(mut replies) => replies.next().await.unwrap_or(Reply::WatchEnded),
             Handled::Preparing(_) => unreachable!("it is prepared"),
         }
@@ -74,6 +78,9 @@ impl Handled {
     pub(super) fn within(self, span: Span) -> Handled {
         match self {
             Handled::Later(reply) => Handled::Later(reply.instrument(span).boxed()),
+            Handled::Committing(write, acknowledger) => {
+                Handled::Later(acknowledger.acknowledge(write)).within(span)
+            }
             Handled::Preparing(prepared) => Handled::Preparing(
                 prepared.instrument(span.clone()).map(|handled| handled.within(span)).boxed(),
             ),

@@ -362,7 +362,11 @@ fn items<T>(
     item: impl Fn(&mut Fields) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Malformed> {
     let count = (f.u32()? as usize).min(max + 1);
-    let items: Vec<T> = (0..count).map(|_| item(f)).collect::<Result<_, _>>()?;
+    // The count is not trusted with a large allocation.
+    let mut items = Vec::with_capacity(count.min(64));
+    for _ in 0..count {
+        items.push(item(f)?);
+    }
     if count > max {
         f.0.clear();
     }

@@ -6,6 +6,11 @@ use super::*;
 
 impl Replica {
     fn fake() -> Arc<Replica> {
+        Replica::fake_with(Arc::default())
+    }
+
+    /// `committed` receives the commit LSN that a shipper writes.
+    pub(crate) fn fake_with(committed: Arc<AtomicU64>) -> Arc<Replica> {
         Arc::new(Replica {
             node: Uuid::new_v4(),
             name: "ro".into(),
@@ -13,7 +18,7 @@ impl Replica {
             keeps_log: true,
             handshake_revision: 0,
             why: String::new(),
-            link: Arc::new(NullLink(AtomicBool::new(false))),
+            link: Arc::new(NullLink(AtomicBool::new(false), committed)),
             progress: Region::create("test", progress::WORDS).unwrap(),
             shipped: AtomicU64::new(0),
             from_segments: AtomicBool::new(false),
@@ -39,20 +44,23 @@ impl Replicas {
     }
 }
 
-/// A link that discards all writes.
-struct NullLink(AtomicBool);
+/// A link that discards all writes but the commit LSN.
+struct NullLink(AtomicBool, Arc<AtomicU64>);
 
 impl Link for NullLink {
     fn transport(&self) -> Transport {
         Transport::Tcp
     }
 
-    fn write(&self, _: RegionId, _: usize, _: &[u64]) -> Result<(), LinkError> {
+    fn write(&self, _: RegionId, at: usize, words: &[u64]) -> Result<(), LinkError> {
+        if at == log::EPOCH {
+            self.1.store(words[log::FLUSHED - at], Ordering::SeqCst);
+        }
         Ok(())
     }
 
     fn ring(&self, _: RegionId) -> Result<(), LinkError> {
-        Ok(())
+        if self.closed() { Err(LinkError::Closed { why: CloseReason::Here }) } else { Ok(()) }
     }
 
     fn write_now(&self, _: RegionId, _: usize, _: &[u64]) -> Result<bool, LinkError> {

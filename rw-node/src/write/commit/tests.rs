@@ -1,3 +1,4 @@
+mod demand;
 mod read_leases;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -5,11 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use bytes::Bytes;
 use headwater_node::{Handled, Reply};
 use headwater_protocol::regions::progress;
+use headwater_protocol::replication::Member;
 use headwater_protocol::{Seqno, ShardName};
 use headwater_timestamp::Layout;
 use headwater_wal::{Flusher, Words, spawn_flusher};
 
 use super::*;
+use crate::membership::members::Members;
 use crate::replication::replicas::Replica;
 use crate::write::writer::Decided;
 
@@ -30,8 +33,8 @@ fn shard() -> ShardName {
 }
 
 /// A committer with a real WAL and flusher, and fake ROs.
-struct Test {
-    committer: Arc<Committer>,
+pub(crate) struct Test {
+    pub(crate) committer: Arc<Committer>,
     wal: Arc<Wal>,
     table_words: Words,
     flusher: Option<Flusher>,
@@ -39,7 +42,7 @@ struct Test {
 }
 
 impl Test {
-    fn new(default: CommitMode, refuse_when_short: bool) -> Test {
+    pub(crate) fn new(default: CommitMode, refuse_when_short: bool) -> Test {
         let dir = tempfile::tempdir().unwrap();
         let ring_bytes = 64 << 10;
         let (wal, appender) =
@@ -62,13 +65,30 @@ impl Test {
         Test { committer, wal, table_words, flusher: Some(flusher), _dir: dir }
     }
 
+    /// A member list with only the RW.
+    pub(crate) fn members(&self) -> Arc<Members> {
+        let (dir, gate) = (self.wal.dir().clone(), self.committer.writer.gate.clone());
+        let own = Member { node: dir.node(), name: "rw".into(), address: "rw:1".into(), counts: false };
+        Members::open(dir, own, self.wal.history(), Arc::default(), gate, 0, true).unwrap().into()
+    }
+
+    /// Attaches an RO that has received the log up to `lsn`.
+    pub(crate) fn receive(&self, lsn: Lsn) {
+        self.ro().reports(progress::RECEIVED, lsn);
+    }
+
     fn ro(&self) -> Ro {
         let replica = self.committer.replicas.add_fake(true);
         Ro { committer: self.committer.clone(), replica }
     }
 
     /// Appends to the shard, waits for the flush and returns the pending response.
-    async fn write(&self, expected: Option<u64>, mode: Option<CommitMode>, deadline: Duration) -> Handled {
+    pub(crate) async fn write(
+        &self,
+        expected: Option<u64>,
+        mode: Option<CommitMode>,
+        deadline: Duration,
+    ) -> Handled {
         let before = self.wal.appended();
         let expected = expected.map(|n| Seqno::new(n).unwrap());
         let handled = self.committer.submit(mode, Instant::now() + deadline, |writer, condition| {
@@ -123,6 +143,7 @@ async fn response(handled: Handled) -> Reply {
     match handled {
         Handled::Now(response) => response,
         Handled::Later(response) => response.await,
+        Handled::Committing(..) => handled.reply().await,
         _ => panic!("unexpected kind of response"),
     }
 }

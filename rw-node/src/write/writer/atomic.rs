@@ -1,11 +1,11 @@
 //! Decides an atomic commit: checks its conditions and appends its one record under the writer lock (W9).
 
 use headwater_node::Reply;
-use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
+use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
 use headwater_protocol::receipt::WriteResult;
 use headwater_protocol::{Error, Lsn, ShardName};
 
-use super::plan::{Plan, plan};
+use super::plan::{self, Plan, plan};
 use super::quota::commit_memory;
 use super::{Decided, PrefixChecks, State, Submission, Tentative, Writer};
 
@@ -80,7 +80,41 @@ impl Writer {
                 return Ok(Decided::observed(Reply::Commit(conflict), lsn));
             }
         }
-        Ok(self.append_operations(state, operations, after, stored, submission, true))
+        Ok(match <[Operation; 1]>::try_from(operations) {
+            Ok([operation]) => self.append_operation(state, operation, after, stored, submission),
+            Err(operations) => self.append_operations(state, operations, after, stored, submission, true),
+        })
+    }
+
+    /// Like [`Writer::append_operations`], without the allocations of a plan.
+    fn append_operation(
+        &self,
+        state: &mut State,
+        operation: Operation,
+        after: Lsn,
+        stored: u64,
+        submission: Submission,
+    ) -> Decided {
+        let before = state.interval(&self.log, operation.shard());
+        let after = before.map_or(after, |before| after.max(before.lsn));
+        let reply = |effect, lsn| Reply::Commit(Outcome::Committed { lsn, effects: vec![effect] });
+        match plan::step(operation, before) {
+            Ok(Some(step)) => {
+                let effect = plan::effect(&step);
+                state
+                    .append_step(
+                        step,
+                        before,
+                        || WriteResult::Commit([effect].into()),
+                        submission,
+                        stored,
+                        self,
+                    )
+                    .map_or_else(Decided::refused, |lsn| Decided::written(reply(effect, lsn), lsn))
+            }
+            Ok(None) => Decided::observed(reply(Effect::Removed(0), after), after),
+            Err(error) => Decided::observed(error, after),
+        }
     }
 
     /// Appends the one record of `operations`. The decision so far depends on the log up to `after`.

@@ -6,9 +6,10 @@ use headwater_protocol::commit::{Operation, Outcome};
 use headwater_protocol::receipt::WriteResult;
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::{Error, Lsn, Seqno, ShardName};
+use headwater_shard_log::Step;
 
 use super::once::reply;
-use super::{Decided, Submission, Tentative, Writer, plan, quota};
+use super::{Decided, State, Submission, Tentative, Writer, plan, quota};
 
 impl Writer {
     /// Appends `data` iff `expected` is the head.
@@ -114,21 +115,38 @@ impl Writer {
             }
             let before = state.interval(&self.log, &shard);
             let seen = version(before);
-            let step = match choose(shard.clone(), before).and_then(|it| Ok(plan::step(it, before)?)) {
+            let step = match choose(shard, before).and_then(|it| Ok(plan::step(it, before)?)) {
                 Ok(Some(step)) => step,
                 Ok(None) => return Decided::observed(Reply::Truncated { removed: 0, lsn: seen }, seen),
                 Err(reply) => return Decided::observed(reply, seen),
             };
-            let (effect, after) = (plan::effect(&step), plan::after(before, &step));
-            let lo = before.map(|before| before.lo);
-            match state.append_steps([step], lo, || WriteResult::One(effect), submission, stored, self) {
-                Ok(lsn) => {
-                    state.tentative.insert(shard, Tentative { lsn, ..after });
+            let effect = plan::effect(&step);
+            state
+                .append_step(step, before, || WriteResult::One(effect), submission, stored, self)
+                .map_or_else(Decided::refused, |lsn| {
                     Decided::written(reply(WriteResult::One(effect), lsn), lsn)
-                }
-                Err(error) => Decided::refused(error),
-            }
+                })
         })
+    }
+}
+
+impl State {
+    /// Appends a record with one step, whose shard has the state `before`.
+    #[inline]
+    pub(super) fn append_step(
+        &mut self,
+        step: Step,
+        before: Option<Tentative>,
+        result: impl FnOnce() -> WriteResult,
+        submission: Submission,
+        stored: u64,
+        writer: &Writer,
+    ) -> Result<Lsn, Error> {
+        let (shard, after, lo) =
+            (step.shard.clone(), plan::after(before, &step), before.map(|before| before.lo));
+        let lsn = self.append_steps([step], lo, result, submission, stored, writer)?;
+        self.tentative.insert(shard, Tentative { lsn, ..after });
+        Ok(lsn)
     }
 }
 

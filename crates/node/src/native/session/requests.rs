@@ -38,6 +38,8 @@ pub(super) struct Started {
     bytes: usize,
     /// Whether it is one of the session's watches.
     is_stream: bool,
+    /// Whether it is the front of the session's write queue.
+    pub(super) is_front: bool,
 }
 
 /// A request in flight.
@@ -201,6 +203,11 @@ impl<S: Service> Session<S> {
                 self.release(started);
             }
             Handled::Later(reply) => self.pending.push(Pending::Reply(started, reply)),
+            Handled::Committing(write, acknowledger) => {
+                if let Some(pending) = self.writes.push(started, write, acknowledger) {
+                    self.pending.push(pending);
+                }
+            }
             Handled::Stream(replies) => {
                 let (handle, registration) = AbortHandle::new_pair();
                 self.watches.insert(started.id, handle);
@@ -251,7 +258,7 @@ impl<S: Service> Session<S> {
             self.pending_charge.raise_to(total as u64)?;
         }
         self.pending_bytes = total;
-        Ok(Started { id, kind, arrival, bytes, is_stream: false })
+        Ok(Started { id, kind, arrival, bytes, is_stream: false, is_front: false })
     }
 
     #[inline]
@@ -271,6 +278,9 @@ impl<S: Service> Session<S> {
             if self.stopping && reply == Reply::WatchEnded && self.gate.has_lost_shards() {
                 reply = Error::Denied("the user was removed or has lost a prefix".into()).into();
             }
+            if started.is_front && reply.error().is_some() {
+                self.writes.separate().for_each(|write| self.pending.push(write));
+            }
             self.send(started, reply).await;
             match rest {
                 Some(rest) => self.pending.push(Pending::Watch(started, rest.into_future())),
@@ -278,12 +288,29 @@ impl<S: Service> Session<S> {
                     self.release(started);
                     if started.is_stream {
                         self.watches.remove(&started.id);
+                    } else if started.is_front {
+                        self.finish_committed().await;
                     }
                 }
             }
             self.is_shedding &= self.is_saturated();
             let has_next = self.pending.len() > 0 && self.output.has_room() && !slice_is_over();
             next = has_next.then(|| self.pending.next().now_or_never().flatten()).flatten();
+        }
+    }
+
+    /// Queues the replies of the writes that committed with the front, and starts to wait for the next.
+    async fn finish_committed(&mut self) {
+        while self.writes.len() > 0
+            && self.output.has_room()
+            && !slice_is_over()
+            && let Some((started, reply)) = self.writes.pop_committed()
+        {
+            self.send(started, reply).await;
+            self.release(started);
+        }
+        if let Some(front) = self.writes.next_front(self.gate.account()) {
+            self.pending.push(front);
         }
     }
 

@@ -1,3 +1,5 @@
+mod pipelining;
+
 use std::pin::Pin;
 use std::task::{Context, Poll};
 

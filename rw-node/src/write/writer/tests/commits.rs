@@ -49,6 +49,20 @@ fn w9_operations_build_on_each_other_and_on_unflushed_records() {
 }
 
 #[test]
+fn w4_a_single_operation_without_effect_waits_for_its_shard_and_its_conditions() {
+    let (test, a) = (unflushed(100, 64 << 10), name("a"));
+    let [own, other] = ["a", "b"].map(|shard| test.cas(shard, None).after);
+    for (commit, lsn) in [(Commit::new(), own), (Commit::new().if_head(&name("b"), Some(seqno(0))), other)] {
+        let unchanged = Outcome::Committed { lsn, effects: vec![Effect::Removed(0)] };
+        assert_eq!(test.commit(commit.clone().truncate(&a, seqno(0))), (Ok(unchanged), lsn));
+        assert_eq!(
+            test.commit(commit.truncate(&a, seqno(1))),
+            (Err(Error::CutAboveHead { head: seqno(0) }), lsn)
+        );
+    }
+}
+
+#[test]
 fn w9_a_commit_that_fails_writes_nothing_and_waits_for_what_it_read() {
     let test = unflushed(100, 64 << 10);
     let (a, b) = (name("a"), name("b"));
