@@ -156,12 +156,14 @@ async fn w4_writes_share_one_wait_and_each_is_acknowledged_only_at_its_commit() 
 #[tokio::test]
 async fn w8_each_pipelined_write_has_its_own_deadline() {
     let mut client = Client::new();
-    client.write(&[1, 2, PATIENT_MS, 3, PATIENT_MS]).await;
-    let mut expired = [client.next().await, client.next().await, client.next().await];
-    expired.sort_by_key(|(id, _)| *id);
-    assert_eq!(expired, [1, 2, 4].map(|id| (id, Response::Error(Error::Unknown(String::new())))));
+    let unknown = |id| (id, Response::Error(Error::Unknown(String::new())));
+    client.write(&[PATIENT_MS, 1, PATIENT_MS]).await;
+    assert_eq!(client.next().await, unknown(2));
+    client.commit(1..=1).await;
     client.commit(3..=3).await;
-    client.commit(5..=5).await;
+    client.write(&[1, 2, PATIENT_MS]).await;
+    assert_eq!([client.next().await, client.next().await], [4, 5].map(unknown));
+    client.commit(6..=6).await;
 }
 
 #[tokio::test]
