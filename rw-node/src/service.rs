@@ -128,10 +128,9 @@ impl Service for Rw {
     /// Flushes inline if the session has no other work, the flusher is idle and the last flush was fast. That
     /// saves two of a write's four thread wake-ups. A separate flush task would have to wake the session,
     /// and lose most of the gain. A commit that waits for ROs usually ends on a shipper's thread and gains
-    /// nothing, so the hand-off below would only lower the throughput. The same holds for concurrent writers,
-    /// whose requests wait during the hand-off.
+    /// nothing, so the hand-off below would only lower the throughput.
     fn settle(&self, may_block: bool) {
-        if !may_block || self.committer.awaited() != 0 || self.committer.is_batching() {
+        if !may_block || self.committer.awaited() != 0 {
             self.wal.wake_flusher();
         } else if let Some(inline_flush) = self.wal.try_inline_flush() {
             // Moving the thread's other tasks away costs a little latency, but a hung disk then blocks only

@@ -191,6 +191,7 @@ pub(crate) fn guarded(fence: &Arc<Fence>, handled: Handled) -> Handled {
     match handled {
         Handled::Now(response) => Handled::Now(fence.check(response)),
         Handled::Later(later) => Handled::Later(fence.clone().check_later(later)),
+        // An epoch has one committer, which the fence's own `Acknowledger` consults first.
         Handled::Committing(write, _) => Handled::Committing(write, fence.clone()),
         other => other,
     }

@@ -27,7 +27,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{Ordering, fence};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -97,8 +97,6 @@ pub(crate) struct Committer {
     pub(crate) stages: Stages,
     /// The last applied record, at which a checkpoint can begin.
     last: Mutex<LastRecord>,
-    /// See [`Committer::is_batching`].
-    is_batching: AtomicBool,
     /// Held while a batch goes through the steps. Read leases are granted and ended only under it (L4).
     commit_lock: Mutex<()>,
     /// Held only briefly, so that a status does not wait for a batch (C2). Never taken before `commit_lock`.
@@ -138,7 +136,6 @@ impl Committer {
             visible,
             stages,
             last,
-            is_batching: AtomicBool::new(false),
             commit_lock: Mutex::new(()),
             read_leases,
         }
@@ -163,11 +160,6 @@ impl Committer {
 
     pub(crate) fn last(&self) -> LastRecord {
         *self.last.lock()
-    }
-
-    /// Whether the last batch had several records, so that further writes are likely to join the next.
-    pub(crate) fn is_batching(&self) -> bool {
-        self.is_batching.load(Ordering::Relaxed)
     }
 
     /// Whether the recovered log is committed. No later record commits before it.
@@ -273,7 +265,6 @@ impl Committer {
         batch.iter().for_each(|record| record.write.stamp(&self.table, record.lsn));
         self.table.stamp_global(to);
 
-        self.is_batching.store(batch.len() > 1, Ordering::Relaxed);
         let last = batch.last().map(|record| record.last);
         let mut visible = Vec::with_capacity(batch.len());
         for record in batch {
