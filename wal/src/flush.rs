@@ -222,6 +222,11 @@ impl Wal {
         self.flusher.is_urgent.store(is_urgent, Ordering::Relaxed);
     }
 
+    /// The value of the last [`Wal::set_urgent`].
+    pub fn is_urgent(&self) -> bool {
+        self.flusher.is_urgent.load(Ordering::Relaxed)
+    }
+
     /// Flushes one batch under the flush lock. Returns false if the log has ended.
     fn flush_batch(&self) -> bool {
         let mut slot = self.flusher.batch_writer.lock();
@@ -295,7 +300,7 @@ impl Wal {
     }
 
     fn more_after_yielding(&self) -> bool {
-        !self.flusher.is_urgent.load(Ordering::Relaxed)
+        !self.is_urgent()
             && (0..YIELDS).any(|_| {
                 thread::yield_now();
                 self.appended() > self.flushed()
@@ -331,6 +336,18 @@ mod tests {
 
     use super::*;
     use crate::record::Prepared;
+
+    #[test]
+    fn an_urgent_flusher_does_not_poll_for_records() {
+        let dir = tempfile::tempdir().unwrap();
+        let words = Arc::new(Vec::from_iter((0..512).map(|_| AtomicU64::new(0))));
+        let (wal, mut appender) = Wal::standalone(dir.path(), 64 << 10, words, 4096).unwrap();
+        appender.append_without_wake(&Prepared::format()).unwrap();
+        assert!(wal.more_after_yielding());
+        wal.set_urgent(true);
+        assert!(!wal.more_after_yielding());
+        assert!(!wal.flusher_may_sleep());
+    }
 
     #[test]
     fn a_writer_flushes_inline_only_after_a_fast_flush() {

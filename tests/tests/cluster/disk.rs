@@ -29,7 +29,7 @@ async fn append(rw: &Connection, expected: Option<Seqno>) -> Result<Cas, ClientE
 }
 
 /// A disk, and a file on it that takes half of its room. None where it cannot be had.
-fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
+pub(crate) fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
     let mounted = SmallDisk::mount(&dir.join("disk"), 2 << 20);
     let disk = mounted
         .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))

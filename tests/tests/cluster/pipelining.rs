@@ -1,5 +1,7 @@
 //! Reads that arrive together: they share a fetch and a freshness check, and each still gets its own result.
 
+mod writes;
+
 use bytes::{Bytes, BytesMut};
 use headwater_protocol::Consistency::{self, AtLeast, Eventual, Strong};
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES};
@@ -20,11 +22,17 @@ struct Pipeline(TcpStream, BytesMut);
 impl Pipeline {
     /// Sends heads with these shards, levels and deadlines in one write. Their ids are their indexes.
     async fn send(node: &Node, heads: &[(&str, Consistency, u32)]) -> Pipeline {
+        let requests = heads.iter().map(|&(shard, consistency, deadline_ms)| {
+            (Request::Head { shard: ShardName::new(shard).unwrap(), consistency }, deadline_ms)
+        });
+        Pipeline::send_requests(node, requests).await
+    }
+
+    async fn send_requests(node: &Node, requests: impl Iterator<Item = (Request, u32)>) -> Pipeline {
         let (mut stream, mut bytes) = (TcpStream::connect(node.address()).await.unwrap(), BytesMut::new());
         stream.write_all(&frame::opening(CLIENT)).await.unwrap();
         stream.read_exact(&mut [0; OPENING_BYTES]).await.unwrap();
-        for (id, &(shard, consistency, deadline_ms)) in (0..).zip(heads) {
-            let request = Request::Head { shard: ShardName::new(shard).unwrap(), consistency };
+        for (id, (request, deadline_ms)) in (0..).zip(requests) {
             RequestFrame { id, deadline_ms, request }.encode(&mut bytes);
         }
         stream.write_all(&bytes).await.unwrap();
@@ -32,7 +40,7 @@ impl Pipeline {
     }
 
     /// The next `count` responses, which must have the ids from `first` on, in that order.
-    async fn receive(&mut self, first: u64, count: usize) -> Vec<Result<Option<Bytes>, Error>> {
+    async fn responses(&mut self, first: u64, count: usize) -> Vec<Response> {
         let mut frames = Vec::new();
         while frames.len() < count {
             match frame::split(&mut self.1, usize::MAX).unwrap() {
@@ -47,12 +55,17 @@ impl Pipeline {
             Vec::from_iter(frames.iter().map(|frame| frame.id)),
             Vec::from_iter((first..).take(count))
         );
-        let result = |frame: frame::Frame| match Response::decode(frame.kind, frame.body).unwrap() {
+        frames.into_iter().map(|frame| Response::decode(frame.kind, frame.body).unwrap()).collect()
+    }
+
+    /// Like [`Pipeline::responses`], for heads.
+    async fn receive(&mut self, first: u64, count: usize) -> Vec<Result<Option<Bytes>, Error>> {
+        let result = |response| match response {
             Response::Head { entry, .. } => Ok(entry.map(|entry| entry.data)),
             Response::Error(error) => Err(error),
             other => panic!("{other:?}"),
         };
-        frames.into_iter().map(result).collect()
+        self.responses(first, count).await.into_iter().map(result).collect()
     }
 
     async fn assert_behind(&mut self, first: u64, count: usize) {

@@ -50,6 +50,17 @@ async fn l2_a_holder_gates_commits_after_its_link_has_closed() {
     assert_eq!(test.committer.read_leases().status().holders.len(), 1);
 }
 
+#[test]
+fn flushes_are_urgent_only_while_a_lease_is_held() {
+    let test = Test::new(CommitMode::Local, false);
+    assert!(!test.wal.is_urgent());
+    let (ro, _outbox) = holder(&test);
+    assert!(test.wal.is_urgent());
+    ro.replica.set_word(progress::RELEASED, 1);
+    test.committer.advance();
+    assert!(!test.wal.is_urgent());
+}
+
 #[tokio::test]
 async fn l6_the_timer_resumes_commits_without_a_shipper() {
     let test = Test::new(CommitMode::Local, false);
