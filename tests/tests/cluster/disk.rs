@@ -28,7 +28,7 @@ async fn append(rw: &Connection, expected: Option<Seqno>) -> Result<Cas, ClientE
     rw.compare_and_set(&shard(), expected, Bytes::from(vec![5; 10_000]), PATIENCE).await
 }
 
-/// A disk, and a file on it that takes half of its room. None where it cannot be had.
+/// A disk, and a file on it that takes half of its space. `None` if this host cannot mount one.
 pub(crate) fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
     let mounted = SmallDisk::mount(&dir.join("disk"), 2 << 20);
     let disk = mounted

@@ -33,16 +33,20 @@ impl Trace {
     /// `None`, and a reported skip, if this host does not allow it.
     pub(crate) async fn attach(threads: &[String], expression: &str) -> Option<Trace> {
         let (output, mut command) = (NamedTempFile::new().unwrap(), Command::new("strace"));
-        command.args(["-qq", "-p", &threads.join(","), "-e", expression, "-o"]).arg(output.path());
+        let stderr = NamedTempFile::new().unwrap();
+        let messages = || fs::read_to_string(stderr.path()).unwrap();
+        command.stderr(stderr.reopen().unwrap());
+        command.args(["-p", &threads.join(","), "-e", expression, "-o"]).arg(output.path());
         let strace =
             command.spawn().map_err(|error| report_skipped(format!("cannot start strace: {error}"))).ok()?;
         let mut trace = Trace { strace, output };
         let is_attached = eventually("strace attaches", async || match trace.strace.try_wait().unwrap() {
             Some(_) => Some(false),
-            None => threads.iter().all(|thread| field(thread, "status", "TracerPid") != "0").then_some(true),
+            // `TracerPid` is set earlier, while the thread's system calls still pass untraced.
+            None => (messages().matches(" attached").count() == threads.len()).then_some(true),
         });
         if !is_attached.await {
-            report_skipped("strace may not attach to other processes");
+            report_skipped(format!("strace may not attach to other processes: {}", messages().trim()));
             return None;
         }
         Some(trace)

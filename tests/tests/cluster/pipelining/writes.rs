@@ -55,12 +55,17 @@ async fn w5_a_full_disk_keeps_exactly_the_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let Some((disk, ballast)) = small_disk(dir.path()) else { return };
     let mut cluster = Cluster::start(&[("data-dir", disk.path().join("data").to_str().unwrap())], &[]).await;
+    let began = std::time::Instant::now();
     let mut batches: Vec<Vec<Response>> = Vec::new();
     while !batches.last().is_some_and(|batch| batch.contains(&Response::Error(Error::DiskFull))) {
+        assert!(began.elapsed() < PATIENCE, "the disk does not fill: {:?}", batches.last());
         let mut writes = create(&cluster.rw, &batches.len().to_string(), &[LONG_MS; WRITES]).await;
         batches.push(writes.responses(0, WRITES).await);
     }
     assert!(batches.iter().flatten().any(is_committed));
+    for response in batches.iter().flatten().filter(|response| !is_committed(response)) {
+        assert!(matches!(response, Response::Error(Error::DiskFull | Error::Overloaded(_))), "{response:?}");
+    }
     cluster.rw.kill();
     std::fs::remove_file(ballast).unwrap();
     cluster.rw.start().await;
