@@ -358,6 +358,11 @@ impl Client {
         self.session.observe(lsn);
     }
 
+    /// Whether reads go to the ROs where possible.
+    pub(crate) fn prefers_replicas(&self) -> bool {
+        self.options.read_from == ReadFrom::Replicas
+    }
+
     /// The addresses to read from, in the order in which to try them.
     pub(crate) fn readers(&self) -> Vec<String> {
         let readers = self.nodes.readers(self.options.read_from, self.options.forward_to_rw);

@@ -24,6 +24,7 @@
 //! | Watch one shard | [`watch`](Client::watch), [`watch_next`](Client::watch_next) |
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
 //! | Read or follow a prefix in commit order | [`feed`](Client::feed) |
+//! | Query the application's own state consistently | [`open_view`](Client::open_view), [`head_map`](Client::head_map) |
 //! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
@@ -59,6 +60,7 @@ mod timing;
 mod upgrade_format;
 mod confirm_clock;
 mod erase;
+mod view;
 mod watch;
 
 #[cfg(test)]
@@ -67,6 +69,10 @@ mod scripted;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/rust-client.md")]
 mod guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/views.md")]
+mod views_guide {}
 
 pub use bytes::Bytes;
 pub use client::Client;
@@ -94,4 +100,7 @@ pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchE
 pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
 pub use snapshot::{Snapshot, SnapshotReader};
 pub use upgrade_format::FormatUpgrade;
+#[doc(hidden)]
+pub use view::internal as view_internal;
+pub use view::{HeadMap, StateError, View, ViewError, ViewGuard, ViewState};
 pub use watch::Watch;

@@ -67,6 +67,7 @@ impl Service for Ro {
             Operation::Feed { prefix, start, consistency } => {
                 stream_feed(self.clone(), log.clone(), prefix, *start, consistency, origin)
             }
+            Operation::View(view) => view.stream(self.clone(), self.log.clone(), origin),
             _ => return Handled::unsupported(),
         };
         Handled::Stream(replies.take_until(self.state.clone().detached_too_long()).boxed())

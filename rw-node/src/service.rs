@@ -92,6 +92,7 @@ impl Service for Rw {
             Operation::Feed { prefix, start, consistency } => {
                 Handled::Stream(stream_feed(self.clone(), log.clone(), prefix, *start, consistency, origin))
             }
+            Operation::View(view) => Handled::Stream(view.stream(self.clone(), self.log.clone(), origin)),
             Operation::Status => Handled::Now(self.status()),
             Operation::Command(json) => self.command(&json, deadline),
             _ => Handled::unsupported(),

@@ -160,7 +160,9 @@ impl Message for v2::Request {
                 )))
             }
             v2::Request::List { prefix, after, .. } => check_range(prefix, after),
-            v2::Request::WatchPrefix { prefix } | v2::Request::Feed { prefix, .. } => check_range(prefix, ""),
+            v2::Request::WatchPrefix { prefix }
+            | v2::Request::Feed { prefix, .. }
+            | v2::Request::View { prefix, .. } => check_range(prefix, ""),
             v2::Request::SetRetention { policy, mode } => {
                 policy.check().map_err(ClientError::InvalidArgument).and(mode.map_or(Ok(()), check_mode))
             }

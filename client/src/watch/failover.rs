@@ -112,7 +112,7 @@ impl Failover {
     }
 
     /// Fails if the node is not in the pinned cluster, or has missed a promotion.
-    fn check(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
+    pub(crate) fn check(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
         let nodes = self.client.nodes();
         nodes.pin().admit(address, report.cluster_id)?;
         let (epoch, rw_epoch) = (report.epoch, nodes.rw_epoch());
@@ -124,6 +124,6 @@ impl Failover {
     }
 }
 
-fn applied(report: &NodeReport) -> Lsn {
+pub(crate) fn applied(report: &NodeReport) -> Lsn {
     report.positions.visible.or(report.positions.applied).unwrap_or_default()
 }

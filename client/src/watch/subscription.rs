@@ -1,15 +1,18 @@
 //! A watch's own connection to one node.
 
 use std::slice::from_ref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use headwater_protocol::frame::Frame;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Consistency, Entry, EntryMeta, Error, Lsn, Seqno, v2};
 use headwater_security::Identity;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use super::cursor::Cursor;
@@ -19,10 +22,11 @@ use crate::socket::{self, Frames, Opened, Progress, Writer};
 use crate::timing::expiry;
 use crate::{ClientError, operation};
 
-/// Request ids. At most one call and one probe are in flight beside the watch.
+/// Request ids. At most one call, one probe and one sync are in flight beside the watch.
 const WATCH_ID: u64 = 1;
 const CALL_ID: u64 = 2;
 const PROBE_ID: u64 = 3;
+const SYNC_ID: u64 = 4;
 
 /// How long one step of the connection's set-up may take.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,6 +61,23 @@ pub(crate) enum Received {
     Response(v2::Response),
 }
 
+/// Sends a view's syncs from the reading thread, which saves a hand-off.
+#[derive(Clone)]
+pub(crate) struct SyncSender(Arc<Writer>);
+
+impl SyncSender {
+    /// It ignores errors, because the subscription notices a lost connection.
+    pub(crate) fn send(self, consistency: Consistency, runtime: &Handle) {
+        let mut frame = BytesMut::with_capacity(32);
+        v2::RequestFrame::new(SYNC_ID, CALL_DEADLINE_MS, v2::Request::Sync { consistency })
+            .encode(&mut frame);
+        let written = self.0.write_now(&frame).unwrap_or(0);
+        if written < frame.len() {
+            runtime.spawn(async move { self.0.write_all(&frame[written..]).await });
+        }
+    }
+}
+
 pub(crate) struct Subscription {
     address: String,
     /// The negotiated protocol version.
@@ -65,7 +86,7 @@ pub(crate) struct Subscription {
     with_meta: bool,
     silence_max: Duration,
     frames: Frames,
-    socket: Writer,
+    socket: Arc<Writer>,
     /// When the next probe is due; none while one is in flight.
     probe_at: Option<Instant>,
 }
@@ -96,7 +117,7 @@ impl Subscription {
             with_meta: false,
             silence_max: timeout,
             frames: Frames::new(reader),
-            socket,
+            socket: Arc::new(socket),
             probe_at,
         })
     }
@@ -175,6 +196,16 @@ impl Subscription {
         self.classify(response)
     }
 
+    /// The next message, if it has arrived.
+    pub(crate) fn try_receive(&mut self) -> Option<Result<Received, ClientError>> {
+        let frame = self.frames.next().now_or_never()?;
+        Some(self.decode(frame).and_then(|response| self.classify(response)))
+    }
+
+    pub(crate) fn sync_sender(&self) -> SyncSender {
+        SyncSender(self.socket.clone())
+    }
+
     pub(crate) async fn probe_if_due(&mut self) -> Result<(), ClientError> {
         match self.probe_at.take_if(|due| *due <= Instant::now()) {
             Some(_) => self.send(PROBE_ID, CALL_DEADLINE_MS, Request::Status).await,
@@ -215,9 +246,10 @@ impl Subscription {
         }
     }
 
-    /// Starts a feed. Its deadline covers only the wait for its consistency level.
+    /// Starts a feed or a view. Its deadline covers only the wait for its consistency level.
     pub(crate) async fn send_feed(&self, request: v2::Request) -> Result<(), ClientError> {
-        if self.version < v2::META_VERSION {
+        let is_view = matches!(request, v2::Request::View { .. });
+        if self.version < if is_view { v2::IDS_VERSION } else { v2::META_VERSION } {
             return Err(ClientError::old_protocol(&self.address, self.version));
         }
         self.send(WATCH_ID, CALL_DEADLINE_MS, request).await
@@ -227,7 +259,7 @@ impl Subscription {
         self.send(CALL_ID, CALL_DEADLINE_MS, request).await
     }
 
-    /// Needs no timeout: the three small requests that can be in flight fit the socket's buffer.
+    /// Needs no timeout: the four small requests that can be in flight fit the socket's buffer.
     async fn send<R: Message>(&self, id: u64, deadline_ms: u32, request: R) -> Result<(), ClientError> {
         request.check()?;
         if R::VERSION > self.version {
@@ -276,7 +308,7 @@ impl Subscription {
         ClientError::Malformed { address: self.address.clone(), why: why.to_string(), in_flight_write: false }
     }
 
-    fn lost(&self, why: String) -> ClientError {
+    pub(crate) fn lost(&self, why: String) -> ClientError {
         ClientError::ConnectionLost { address: self.address.clone(), why, in_flight_write: false }
     }
 }

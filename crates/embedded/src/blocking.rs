@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_client::{
-    Bytes, Client, ClientError, Consistency, Entry, Lsn, Options, PrefixCursor, PrefixEvent,
-    PrefixWatchError, Seqno, ShardName,
+    Bytes, Client, ClientError, Consistency, Entry, HeadMap, Lsn, Options, PrefixCursor, PrefixEvent,
+    PrefixWatchError, Seqno, ShardName, View, ViewError, ViewState, view_internal,
 };
 use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Builder;
@@ -16,7 +16,7 @@ use crate::executor::{Executor, OwnedRuntime};
 use crate::fork::ProcessLocal;
 use crate::local::{Route, Session};
 use crate::methods::methods;
-use crate::{OpenError, ReplicaOptions, ReplicaStatus, client, open, reads};
+use crate::{OpenError, ReplicaOptions, ReplicaStatus, barrier, client, open, reads};
 
 /// An embedded replica whose methods block. Any number of threads can use it at once.
 ///
@@ -61,6 +61,20 @@ impl Replica {
     /// Runs [`Client::watch_prefix`] on a node.
     pub fn watch_prefix(&self, cursor: PrefixCursor) -> Result<PrefixWatch, ClientError> {
         self.start(async { Ok(self.inner()?.client.watch_prefix(cursor)) }).map(PrefixWatch)
+    }
+
+    /// Like [`crate::Replica::open_view`]. Read it with [`View::blocking_read`].
+    pub fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
+        let Inner { session, background, .. } = self.0.get()?;
+        let local = barrier::new(session, Some(background.clone()), prefix);
+        background.block_on(view_internal::view(&session.client, prefix, state, local))
+    }
+
+    /// Like [`crate::Replica::head_map`].
+    pub fn head_map(&self, prefix: &str) -> Result<View<HeadMap>, ViewError> {
+        let Inner { session, background, .. } = self.0.get()?;
+        let local = barrier::new(session, Some(background.clone()), prefix);
+        background.block_on(view_internal::head_map(&session.client, prefix, local))
     }
 
     fn inner(&self) -> Result<&Session, ClientError> {

@@ -22,6 +22,7 @@ mod discovery;
 mod follower;
 mod reads;
 mod local;
+mod barrier;
 mod open;
 mod methods;
 mod replica;

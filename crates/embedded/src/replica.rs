@@ -1,7 +1,8 @@
 use std::time::Instant;
 
 use headwater_client::{
-    Bytes, Client, ClientError, Consistency, Lsn, Options, PrefixCursor, PrefixWatch, Seqno, ShardName, Watch,
+    Bytes, Client, ClientError, Consistency, HeadMap, Lsn, Options, PrefixCursor, PrefixWatch, Seqno,
+    ShardName, View, ViewError, ViewState, Watch, view_internal,
 };
 use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Handle;
@@ -10,7 +11,7 @@ use crate::executor::Executor;
 use crate::fork::ProcessLocal;
 use crate::local::{Route, Session};
 use crate::methods::methods;
-use crate::{OpenError, ReplicaOptions, ReplicaStatus, client, open, reads};
+use crate::{OpenError, ReplicaOptions, ReplicaStatus, barrier, client, open, reads};
 
 /// An embedded replica for Tokio applications. The runtime that opened it must keep running.
 ///
@@ -53,6 +54,23 @@ impl Replica {
     /// Runs [`Client::watch_prefix`] on a node.
     pub fn watch_prefix(&self, cursor: PrefixCursor) -> Result<PrefixWatch, ClientError> {
         Ok(self.client()?.watch_prefix(cursor))
+    }
+
+    /// Like [`Client::open_view`]. While its prefix is unchanged, a strong read needs no node if the replica uses shm, verbs
+    /// or a read lease. The prefix need not be among the replica's.
+    pub async fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
+        view_internal::view(self.client()?, prefix, state, self.local_barrier(prefix)).await
+    }
+
+    /// Like [`Client::head_map`], with the reads of [`Replica::open_view`].
+    pub async fn head_map(&self, prefix: &str) -> Result<View<HeadMap>, ViewError> {
+        view_internal::head_map(self.client()?, prefix, self.local_barrier(prefix)).await
+    }
+
+    /// The local barrier for a view of `prefix`.
+    #[doc(hidden)]
+    pub fn local_barrier(&self, prefix: &str) -> view_internal::Local {
+        barrier::new(self.inner().ok()?, None, prefix)
     }
 
     /// The client, with this handle's session. Fails in a forked child.

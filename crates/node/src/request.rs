@@ -18,6 +18,7 @@ pub(crate) mod read;
 pub(crate) mod watch;
 pub(crate) mod prefix_watch;
 pub(crate) mod feed;
+pub(crate) mod view;
 pub(crate) mod service;
 pub(crate) mod gated;
 pub(crate) mod current;

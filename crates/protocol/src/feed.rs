@@ -145,6 +145,24 @@ impl FeedBatch {
         self.changes.chunk_by(FeedChange::shares_commit)
     }
 
+    /// Whether it ends at a [clean](Cursor::is_clean) position.
+    #[doc(hidden)]
+    pub fn is_clean(&self) -> bool {
+        self.position.cursor.is_clean()
+    }
+
+    /// Takes the changes of the following batch, if the positions of all changes then stay valid.
+    #[doc(hidden)]
+    pub fn merge(&mut self, next: &mut FeedBatch) -> bool {
+        let fits =
+            self.position.log == next.position.log && self.accepted == next.accepted && next.is_clean();
+        if fits {
+            self.changes.append(&mut next.changes);
+            (self.position, self.caught_up, self.seen) = (next.position.clone(), next.caught_up, next.seen);
+        }
+        fits
+    }
+
     /// The position after one of this batch's changes. A feed that starts there delivers the rest of its commit.
     pub fn position_after(&self, change: &FeedChange) -> FeedPosition {
         let cursor = Cursor { seen: self.seen, ..Cursor::after_change(change, self.accepted) };

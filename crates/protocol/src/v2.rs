@@ -2,7 +2,8 @@
 //! multi-shard reads and prefix watches. Send the latter only on a connection that negotiated version 2.
 //!
 //! Version 3 adds [`Request::WithMeta`], [`Request::Feed`], the retention requests and their responses. Version 4 adds
-//! [`Request::WriteShard`], [`Request::WithId`], [`Request::LogEnd`] and [`Response::Recorded`].
+//! [`Request::WriteShard`], [`Request::WithId`], [`Request::LogEnd`], [`Request::View`], [`Request::Sync`] and their
+//! responses.
 
 mod meta;
 mod request;
@@ -16,5 +17,5 @@ pub(crate) use response::{effect, put_effect};
 pub const VERSION: u16 = 2;
 /// The protocol version that has entry metadata and the feed.
 pub const META_VERSION: u16 = 3;
-/// The protocol version that has request ids and shard writes.
+/// The protocol version that has request ids, shard writes and views.
 pub const IDS_VERSION: u16 = 4;

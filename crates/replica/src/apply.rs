@@ -17,6 +17,7 @@ use thiserror::Error;
 use crate::lease::table::ReceivedTable;
 use crate::partial::apply_selected;
 use crate::quota::{Budget, Quota, TooSmall};
+use crate::tracking::Tracking;
 
 /// The most records that a step receives before it applies the committed ones.
 const BATCH: usize = 1024;
@@ -62,6 +63,7 @@ pub struct Applier {
     quota: Quota,
     selection: Option<Selection>,
     recent: Option<Arc<RecentLog>>,
+    pub(crate) tracking: Tracking,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -135,7 +137,9 @@ impl Applier {
         let (end, history) = (held.position().received, welcome.history.clone());
         let receiver =
             Receiver::new(log_region.clone(), log::RING, welcome.ring_bytes, history, end.lsn, end.chain);
-        Applier::new(receiver, held, consistency_point, copy)
+        let mut applier = Applier::new(receiver, held, consistency_point, copy);
+        applier.tracking.epoch_start = welcome.epoch().map_or(Lsn::ZERO, |epoch| epoch.start);
+        applier
     }
 
     /// Continues after `held`. The log in `copy` must end at the same record.
@@ -158,6 +162,7 @@ impl Applier {
             quota,
             selection: None,
             recent: None,
+            tracking: Tracking::default(),
         }
     }
 
@@ -260,6 +265,7 @@ impl Applier {
                             other => unreachable!("a record of format {} needs its stamps", other.format()),
                         }
                     }
+                    self.tracking.stamp(&record.record, record.end);
                     self.quota.received(record.record.entries_memory());
                     self.held.pending.push_back(record);
                     moved = true;

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use crate::apply::{Applier, ApplyError, Held};
 use crate::control;
 use crate::positions::Positions;
+use crate::tracking::TrackedPrefix;
 
 /// The awaited positions for which records go to disk at once. `RECEIVED` is one, so that a killed RO rarely loses
 /// records that it has acknowledged. Other records are batched, because their commits depend only on the
@@ -104,6 +105,14 @@ impl ApplyPipeline {
         }
     }
 
+    /// Starts to track a prefix, unless a step is in progress. That could take long.
+    pub fn try_track(&self, prefix: &str, positions: &Positions) -> Option<Arc<TrackedPrefix>> {
+        let applier = &mut self.inner.try_lock()?.applier;
+        // Until its first step, the published LSN can include records that the previous link has dropped.
+        let received = applier.received().max(Lsn::new(positions.received.load(Ordering::Relaxed)));
+        Some(applier.tracking.add(prefix, received))
+    }
+
     /// A read waits for the log. If the RW ships it at intervals, the follower asks for it now (M2).
     pub(crate) fn demand_log(&self) {
         if self.word(log::AWAITED) & log::PACED != 0 {
@@ -170,7 +179,7 @@ impl Inner {
     /// Publishes the positions to readers.
     fn publish(&mut self, positions: &Positions, committed: Lsn) {
         let applied = self.applier.applied().lsn;
-        positions.received.store(self.applier.received().get(), Ordering::Relaxed);
+        positions.received.store(self.applier.received().get(), Ordering::Release);
         positions.committed.store(committed.get(), Ordering::Relaxed);
         if applied > positions.applied.get() && positions.is_consistent_at(applied) {
             positions.applied.advance(applied);

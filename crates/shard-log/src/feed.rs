@@ -56,6 +56,8 @@ pub struct Sorted {
     pub changes: VecDeque<FeedChange>,
     /// What these and later changes lack.
     pub gap: Option<FeedGap>,
+    /// Whether a gap may also hide a deletion, because its tombstone has expired (T7).
+    pub hides_deletion: bool,
     /// The cursor after them.
     pub end: Cursor,
     /// The memory of the changes.

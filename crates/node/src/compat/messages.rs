@@ -55,7 +55,9 @@ pub(super) fn request(operation: Operation) -> Result<v2::Request, Error> {
         Operation::WatchPrefix { prefix, .. } => {
             return Ok(v2::Request::WatchPrefix { prefix: one(prefix)? });
         }
-        Operation::Feed { .. } | Operation::LogEnd => return Err(crate::request::handled::unsupported()),
+        Operation::Feed { .. } | Operation::View(_) | Operation::LogEnd => {
+            return Err(crate::request::handled::unsupported());
+        }
         Operation::Status => Request::Status,
         Operation::Command(json) => Request::Order(json),
     }))

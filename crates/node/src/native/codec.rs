@@ -6,16 +6,19 @@ use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::request_id::Attempt;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
+use headwater_protocol::{Consistency, Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
 
 use crate::reserved::policies::PolicyChange;
-use crate::{Operation, Read, Reply, Write};
+use crate::{Operation, Read, Reply, ViewRequest, Write};
 
 /// A client's message.
 pub(crate) enum Message {
     Operation(Operation),
     /// Ends the watch with this request id.
     Unwatch(u64),
+    /// Starts a view, once the session has connected it to its syncs.
+    View(Box<ViewRequest>),
+    Sync(Consistency),
     /// A request that the protocol has, but this node does not.
     Unsupported,
 }
@@ -77,6 +80,10 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::Feed { prefix, start, consistency } => {
             Operation::Feed { prefix: prefix.into(), start, consistency }
         }
+        v2::Request::View { prefix, start, consistency } => {
+            return Message::View(Box::new(ViewRequest { prefix, start, consistency, syncs: None }));
+        }
+        v2::Request::Sync { consistency } => return Message::Sync(consistency),
         v2::Request::SetRetention { policy, mode } => {
             Operation::Write(Write::Retention(PolicyChange::set(*policy).into()), mode)
         }
@@ -159,6 +166,7 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
         Reply::Feed { gap, batch } => return v2::Response::Feed { gap, batch },
         Reply::Retention { policies, reflects } => return v2::Response::Retention { policies, reflects },
+        Reply::Mark { lsn, synced } => return v2::Response::Mark { lsn, synced },
         Reply::Commit(outcome) => return v2::Response::Commit(outcome),
         Reply::Changed { shards, more, lsn } => return v2::Response::Changed { shards, more, lsn },
     })

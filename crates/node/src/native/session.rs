@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 
 use crate::memory::{BufferCharge, Memory, SocketMeter};
 use crate::request::gated::Gated;
+use crate::request::view::Syncs;
 use crate::{Gate, Handled, Service, Stop, pace};
 use deferred::Deferred;
 use in_flight::InFlight;
@@ -79,6 +80,7 @@ pub(crate) struct Session<S> {
     deferred: Deferred,
     writes: WriteQueue,
     watches: HashMap<u64, AbortHandle>,
+    syncs: Syncs,
     /// At most one [`Handled::Preparing`] request; later ones wait for it. It has its own task, so that it makes
     /// progress, and releases its locks, while the session awaits something else.
     preparing: JoinSet<(Started, Handled)>,
@@ -105,6 +107,7 @@ impl<S: Service> Session<S> {
             deferred: Deferred::default(),
             writes: WriteQueue::new(account),
             watches: HashMap::new(),
+            syncs: Syncs::default(),
             preparing: JoinSet::new(),
             pending_bytes: 0,
             pending_charge: account.charge(),

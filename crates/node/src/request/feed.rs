@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use headwater_protocol::feed::{Cursor, FeedChange, FeedStart};
+use headwater_protocol::feed::{Cursor, FeedChange, FeedGap, FeedStart};
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
 use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
@@ -18,6 +18,7 @@ use crate::memory::feed_pool::{Share, Tier};
 use crate::memory::{Account, BufferCharge};
 use crate::request::prefix_watch::{changed, subscribe};
 use crate::request::read::loading;
+use crate::request::view::{Wakeup, woken};
 use crate::{Handled, Origin, Prefix, Reply, pace};
 
 /// The memory limit of one batch, and of a window that is read on the session thread. A single commit may exceed it.
@@ -116,13 +117,18 @@ struct Feed<S> {
     has_caught_up: bool,
     /// Wakes a quiet feed to renew its position. Only clones wait, so it changes with each growth since the last window.
     growth: Option<watch::Receiver<()>>,
+    wakeup: Wakeup,
+    /// For a view: the end of the current window, if that is a clean position.
+    mark: Option<Lsn>,
 }
 
 impl<S: FeedSource> Feed<S> {
     async fn next(mut self) -> Result<Option<(Reply, Self)>, Error> {
         loop {
             pace().await;
-            if let Some(reply) = self.next_batch() {
+            if let Some(reply) =
+                self.next_batch().or_else(|| Some(Reply::Mark { lsn: self.mark.take()?, synced: false }))
+            {
                 return Ok(Some((reply, self)));
             }
             let reader;
@@ -131,12 +137,21 @@ impl<S: FeedSource> Feed<S> {
                 error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
             })?;
             self.role.verify()?;
+            if let Some(Unsent { sorted, .. }) = self.unsent.as_mut().filter(|_| self.wakeup.is_some()) {
+                self.mark = Some(sorted.end.lsn).filter(|lsn| sorted.end.is_clean() && *lsn >= self.goal);
+                // A gap without names tells a view that it cannot skip it.
+                if sorted.hides_deletion && sorted.gap.is_some() {
+                    sorted.gap = Some(FeedGap::default());
+                }
+            }
             self.reader_charge.set(reader.memory());
             let reads_ahead = reader.effort() == Effort::Disk
                 && self.account.feeds().offer(self.account.room()) >= WINDOW_BYTES_MAX;
             let growth = self.growth.clone();
             self.growth.iter_mut().for_each(watch::Receiver::mark_unchanged);
-            self.next_window = read(reader, self.role.log.clone(), self.account.clone(), growth).boxed();
+            self.next_window =
+                read(reader, self.role.log.clone(), self.account.clone(), growth, self.wakeup.clone())
+                    .boxed();
             // Polling once spawns the read of the next window, which then overlaps with sending this one.
             if reads_ahead && let Some(window) = (&mut self.next_window).now_or_never() {
                 self.next_window = ready(window).boxed();
@@ -199,10 +214,12 @@ async fn read(
     log: AsyncLog,
     account: Account,
     growth: Option<watch::Receiver<()>>,
+    wakeup: Wakeup,
 ) -> io::Result<(FeedReader, Option<Unsent>)> {
     if let Some(watches) = reader.idle_watches() {
         tokio::select! {
             biased;
+            Some(()) = woken(&wakeup) => {}
             () = changed(watches) => {}
             Some(()) = async { growth?.changed().await.ok() } => {}
         }
@@ -296,9 +313,22 @@ pub fn stream_feed(
     prefix: Prefix,
     start: FeedStart,
     consistency: Consistency,
-    Origin { arrival, deadline, account, .. }: Origin<'_>,
+    origin: Origin<'_>,
 ) -> BoxStream<'static, Reply> {
-    let (log, account) = (AsyncLog::from(log), account.clone());
+    open(source, log.into(), prefix, start, consistency, origin, None)
+}
+
+/// With a `wakeup`, a feed that has caught up also marks each window that ends at a clean position.
+pub(super) fn open(
+    source: Arc<impl FeedSource>,
+    log: AsyncLog,
+    prefix: Prefix,
+    start: FeedStart,
+    consistency: Consistency,
+    Origin { arrival, deadline, account, .. }: Origin<'_>,
+    wakeup: Wakeup,
+) -> BoxStream<'static, Reply> {
+    let account = account.clone();
     let open = async move {
         let origin = Origin::new(arrival, deadline, &account);
         let mut role = Role { source, log: log.clone(), loads: 0, lineage: Lineage::default() };
@@ -314,7 +344,7 @@ pub fn stream_feed(
         // Send the start position at once. A client that reconnected with `Now` would skip the changes in between.
         let mark = (start == FeedStart::Now).then(|| delivered.deliver(Vec::new(), &role.lineage, true));
         let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
-        let next_window = read(reader, log, account.clone(), None).boxed();
+        let next_window = read(reader, log, account.clone(), None, None).boxed();
         let growth = role.source.wal().map(|wal| wal.growth());
         let feed = Feed {
             reader_charge: account.charge(),
@@ -326,6 +356,8 @@ pub fn stream_feed(
             goal,
             has_caught_up: false,
             growth,
+            wakeup,
+            mark: None,
         };
         Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))
     };

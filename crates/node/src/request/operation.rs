@@ -9,8 +9,8 @@ use headwater_protocol::shard_write::ShardWrite;
 use headwater_protocol::{CommitMode, Consistency, Seqno, ShardName};
 
 pub use self::identified::Identified;
-use crate::Prefix;
 use crate::reserved::policies::PolicyChange;
+use crate::{Prefix, ViewRequest};
 
 /// A request. The messages of [`headwater_protocol`] with the same names document the fields.
 #[derive(Debug)]
@@ -34,6 +34,7 @@ pub enum Operation {
         start: Box<FeedStart>,
         consistency: Consistency,
     },
+    View(Box<ViewRequest>),
     Status,
     LogEnd,
     /// A control command, as JSON.
@@ -123,7 +124,10 @@ impl Operation {
         match self {
             Operation::Read(..) => Kind::Read,
             Operation::Write(..) => Kind::Write,
-            Operation::Watch { .. } | Operation::WatchPrefix { .. } | Operation::Feed { .. } => Kind::Watch,
+            Operation::Watch { .. }
+            | Operation::WatchPrefix { .. }
+            | Operation::Feed { .. }
+            | Operation::View(_) => Kind::Watch,
             Operation::Status | Operation::LogEnd | Operation::Command(_) => Kind::Control,
         }
     }

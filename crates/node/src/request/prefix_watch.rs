@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use headwater_protocol::limits::HEADS_BYTES_MAX;
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::query::page;
 use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, View, Whole};
@@ -11,6 +12,7 @@ use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, View, Whole};
 use crate::memory::Account;
 use crate::pace::unblock_detached;
 use crate::request::read::{SHORT_SHARDS, loading};
+use crate::request::view::{Wakeup, woken};
 use crate::{Prefix, Reply, next_slice};
 
 /// Prefix watches and feeds per node. Each part of a [`Prefix`] counts as one.
@@ -41,6 +43,7 @@ struct States {
     sent: Option<Lsn>,
     /// The checkpoints loaded by the last reply. Their notes are not in the order of their LSNs.
     loads: u64,
+    wakeup: Wakeup,
 }
 
 impl States {
@@ -90,6 +93,11 @@ impl States {
             }
             .into();
         }
+        // A view could never fetch a large head that keeps changing, so it gets the data of all changes.
+        let (head_max, data_max) = match self.wakeup.is_some() && self.listing.is_none() {
+            true => (HEADS_BYTES_MAX, HEADS_BYTES_MAX as u64),
+            false => (HEAD_BYTES_MAX, DATA_BYTES_MAX),
+        };
         let names: Vec<ShardName> = match &self.listing {
             Some(after) => {
                 let names = |part: &str, limit| snapshot.names(part, Some(after), limit, true);
@@ -102,9 +110,9 @@ impl States {
                 Vec::new()
             }),
         };
-        let mut room = (memory / 4).min(DATA_BYTES_MAX) as usize;
+        let mut room = (memory / 4).min(data_max) as usize;
         let mut wants_data = |bytes: usize| {
-            let fits = bytes <= HEAD_BYTES_MAX.min(room);
+            let fits = bytes <= head_max.min(room);
             room -= if fits { bytes } else { 0 };
             fits
         };
@@ -158,7 +166,17 @@ pub fn stream_changes(
     position: impl Fn() -> Option<Lsn> + Send + 'static,
     account: &Account,
 ) -> BoxStream<'static, Reply> {
-    let log = AsyncLog::from(log);
+    open(log.into(), prefix, with_meta, position, account, None)
+}
+
+pub(super) fn open(
+    log: AsyncLog,
+    prefix: Prefix,
+    with_meta: bool,
+    position: impl Fn() -> Option<Lsn> + Send + 'static,
+    account: &Account,
+    wakeup: Wakeup,
+) -> BoxStream<'static, Reply> {
     let changes = match subscribe(&log, &prefix, account) {
         Ok(changes) => changes,
         Err(error) => return stream::iter([error.into()]).boxed(),
@@ -172,11 +190,16 @@ pub fn stream_changes(
         listing: Some(String::new()),
         sent: None,
         loads: 0,
+        wakeup,
     };
     stream::unfold(Some((states, position)), |state| async move {
         let (mut states, position) = state?;
         if states.listing.is_none() {
-            changed(&states.changes).await;
+            tokio::select! {
+                biased;
+                Some(()) = woken(&states.wakeup) => {}
+                () = changed(&states.changes) => {}
+            }
         }
         let (account, log) = (states.account.clone(), states.log.clone());
         let waiting = states.backlog(log.view(Whole).await);

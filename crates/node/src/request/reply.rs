@@ -80,6 +80,10 @@ pub enum Reply {
         gap: Option<FeedGap>,
         batch: Box<FeedBatch>,
     },
+    Mark {
+        lsn: Lsn,
+        synced: bool,
+    },
     WatchEnded,
     /// A reply, and the metadata of each of its entries or shards' heads. A reply that is not wrapped has none.
     WithMeta(Box<Reply>, Vec<PackedMeta>),

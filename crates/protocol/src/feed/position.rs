@@ -80,6 +80,11 @@ impl Cursor {
         self.lsn.max(self.accepted).max(self.seen)
     }
 
+    /// V2: whether the changes up to here give the state at `lsn`. A removal that is still ahead can hide some.
+    pub fn is_clean(&self) -> bool {
+        self.lsn > Lsn::ZERO && self.lsn == self.anchor()
+    }
+
     /// Passes the rest of a delivered commit, if a later removal may have hidden that. Another read could find it in the
     /// WAL, and the commit would arrive in two batches (O1).
     pub(super) fn end_commit(&mut self) {
@@ -193,6 +198,12 @@ impl FeedPosition {
     #[doc(hidden)]
     pub fn set_prefix(&mut self, prefix: &str) {
         self.prefix = prefix_mark(prefix.as_bytes());
+    }
+
+    /// Whether it records exactly this prefix.
+    #[doc(hidden)]
+    pub fn has_prefix(&self, prefix: &str) -> bool {
+        self.prefix == prefix_mark(prefix.as_bytes())
     }
 
     /// The LSN of the last delivered change, or else of the start; 0 among the entries from before log format 3.

@@ -131,6 +131,22 @@ pub enum Request {
     /// The end of the RW's log, for [`Attempt::since`]. The response is that of a commit without effects. It needs
     /// [version 4](super::IDS_VERSION).
     LogEnd,
+    /// A feed or a prefix watch with [marks](super::Response::Mark). A connection can have one. It needs access to the
+    /// whole prefix, and [version 4](super::IDS_VERSION).
+    View {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Where the feed starts; `None` selects a prefix watch.
+        start: Option<Box<FeedStart>>,
+        /// How current the node must be at the start.
+        consistency: Consistency,
+    },
+    /// Requests a mark from the connection's view, which ends if the node cannot meet the level (V3). One can be in
+    /// flight. Only a rejection has this request's id.
+    Sync {
+        /// How current the mark must be.
+        consistency: Consistency,
+    },
 }
 
 const COMMIT: u8 = 11;
@@ -145,6 +161,8 @@ const RETENTION: u8 = 19;
 const WRITE_SHARD: u8 = 20;
 const WITH_ID: u8 = 21;
 const LOG_END: u8 = 22;
+const VIEW: u8 = 23;
+const SYNC: u8 = 24;
 
 impl From<v1::Request> for Request {
     fn from(request: v1::Request) -> Request {
@@ -160,7 +178,7 @@ impl RequestFrame {
 
     /// Whether frames of this kind are newer than version 1.
     pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=LOG_END)
+        matches!(kind, COMMIT..=SYNC)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
@@ -228,6 +246,17 @@ impl RequestFrame {
                 put_consistency(out, consistency);
                 put_text(out, &prefix);
                 feed::put_start(out, &start);
+            }
+            Request::View { prefix, start, consistency } => {
+                begin(out, VIEW);
+                put_consistency(out, consistency);
+                put_text(out, &prefix);
+                out.put_u8(start.is_some().into());
+                start.iter().for_each(|start| feed::put_start(out, start));
+            }
+            Request::Sync { consistency } => {
+                begin(out, SYNC);
+                put_consistency(out, consistency);
             }
             Request::SetRetention { policy, mode } => {
                 begin(out, SET_RETENTION);
@@ -342,6 +371,12 @@ impl RequestFrame {
                 Request::WriteShard { mode: commit_mode(&mut f)?, write: ShardWrite::take(&mut f)? }
             }
             LOG_END => Request::LogEnd,
+            VIEW => Request::View {
+                consistency: consistency(&mut f)?,
+                prefix: f.text()?,
+                start: f.flag()?.then(|| feed::start(&mut f)).transpose()?.map(Box::new),
+            },
+            SYNC => Request::Sync { consistency: consistency(&mut f)? },
             _ => Request::WatchPrefix { prefix: f.text()? },
         };
         f.end()?;

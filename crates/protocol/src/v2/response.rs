@@ -68,6 +68,13 @@ pub enum Response {
         /// A plain response.
         response: Box<Response>,
     },
+    /// A view's responses so far give exactly the state of its prefix at an LSN (V2).
+    Mark {
+        /// That LSN.
+        lsn: Lsn,
+        /// Whether it completes the [sync](super::Request::Sync) in flight.
+        synced: bool,
+    },
 }
 
 /// Precedes the plain response of a [`Response::Recorded`].
@@ -93,6 +100,7 @@ pub(super) const WITH_META: u8 = 144;
 const FEED: u8 = 145;
 const RETENTION: u8 = 146;
 const RECORDED: u8 = 147;
+const MARK: u8 = 148;
 
 // The states of an encoded shard.
 const UNWRITTEN: u8 = 0;
@@ -141,6 +149,11 @@ impl Response {
             Response::Feed { gap, batch } => {
                 feed::put_batch(out, gap.as_ref(), batch, |out, bytes| out.frame(FEED, envelope, bytes));
             }
+            Response::Mark { lsn, synced } => {
+                out.frame(MARK, envelope, 8 + 1);
+                out.buffer().put_u64_le(lsn.get());
+                out.buffer().put_u8(u8::from(*synced));
+            }
             Response::Retention { policies, reflects } => {
                 let mut list = BytesMut::new();
                 list.put_u32_le(count(policies.len()));
@@ -187,7 +200,7 @@ impl Response {
 
     /// Reads the frame of that kind and body (see [`frame::split`](crate::frame::split)). Entries are slices of the frame.
     pub fn decode(kind: u8, body: Bytes) -> Result<Response, Malformed> {
-        if !matches!(kind, COMMITTED..=RECORDED) {
+        if !matches!(kind, COMMITTED..=MARK) {
             return v1::Response::decode(kind, body).map(Response::V1);
         }
         let mut f = Fields(body);
@@ -217,6 +230,7 @@ impl Response {
             RETENTION => {
                 Response::Retention { reflects: reflects(&mut f)?, policies: f.list(RetentionPolicy::take)? }
             }
+            MARK => Response::Mark { lsn: f.lsn()?, synced: f.flag()? },
             HEADS => Response::Heads { reflects: reflects(&mut f)?, shards: f.list(shard)? },
             LIST => Response::List {
                 reflects: reflects(&mut f)?,

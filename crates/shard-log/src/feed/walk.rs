@@ -35,6 +35,7 @@ pub(super) struct Walk<'a, 'm> {
     window: Window<'m>,
     slice: Vec<FeedChange>,
     gap: Option<FeedGap>,
+    hides_deletion: bool,
     accepted: Lsn,
     seen: Lsn,
     /// The resident entries that it may still visit.
@@ -81,6 +82,7 @@ impl<'a, 'm> Walk<'a, 'm> {
             window,
             slice,
             gap,
+            hides_deletion: false,
             accepted,
             seen,
             entries_left: u64::MAX,
@@ -174,6 +176,7 @@ impl<'a, 'm> Walk<'a, 'm> {
             self.needs_wal |= self.has_wal;
             if *after != Cursor::default() || lsn > self.end {
                 self.gap.get_or_insert_default();
+                self.hides_deletion = true;
             }
             self.accepted = self.accepted.max(lsn.min(self.end));
         }
@@ -211,6 +214,7 @@ impl<'a, 'm> Walk<'a, 'm> {
         // O2: the entries without an LSN are those before the format record, so their positions depend on it.
         let mut sorted = self.window.finish(meta_since, self.accepted.max(meta_since));
         (sorted.gap, sorted.end.seen) = (self.gap, self.seen);
+        sorted.hides_deletion = self.hides_deletion;
         let due = if sorted.end.lsn >= self.end { self.newer } else { self.due };
         Some((sorted, due))
     }

@@ -172,6 +172,6 @@ impl<'a> Window<'a> {
         (end.accepted, end.since_ms) =
             (accepted, if self.changes.is_empty() { self.after.since_ms } else { 0 });
         self.changes.shrink_to_fit();
-        Sorted { changes: self.changes.into(), gap: None, end, memory: self.memory }
+        Sorted { changes: self.changes.into(), gap: None, hides_deletion: false, end, memory: self.memory }
     }
 }

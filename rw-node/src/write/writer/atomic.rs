@@ -66,6 +66,12 @@ impl Writer {
                         "a prefix condition names LSN {since}, which is past the log's end"
                     )));
                 }
+                // V7: the reader may have seen changes that a failover has since undone.
+                Condition::PrefixUnchanged { since, .. }
+                    if *since > Lsn::ZERO && !state.appender.wal().history().has(*since) =>
+                {
+                    (false, None, state.appender.wal().recovered())
+                }
                 Condition::PrefixUnchanged { .. } => {
                     let violation = prefixes.violation(index, state);
                     (violation.is_none(), None, violation.unwrap_or_default())

@@ -157,6 +157,15 @@ impl<S: Service> Session<S> {
                 self.watches.get(&watch).into_iter().for_each(AbortHandle::abort);
                 return Ok(());
             }
+            Ok((Message::View(mut view), deadline_ms)) => {
+                self.syncs.connect(&mut view);
+                (Operation::View(view), deadline_ms)
+            }
+            Ok((Message::Sync(consistency), deadline_ms)) => {
+                let sent = self.syncs.send(consistency, arrival, self.limits.deadline(arrival, deadline_ms));
+                sent.unwrap_or_else(|error| self.reject(id, error));
+                return Ok(());
+            }
             Ok((Message::Unsupported, _)) => {
                 self.reject(id, unsupported());
                 return Ok(());

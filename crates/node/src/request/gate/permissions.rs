@@ -40,6 +40,8 @@ impl Permissions<'_> {
             )
             | Operation::WatchPrefix { prefix, .. }
             | Operation::Feed { prefix, .. } => self.prefix(prefix),
+            // Never narrowed: a stored view would not notice that its user's access has changed.
+            Operation::View(view) => self.user.require(Role::Reader, &view.prefix),
             Operation::Write(write, _) => self.write(write),
             // A status reveals no shard's contents.
             Operation::Status | Operation::LogEnd => self.user.require_role(Role::Reader),

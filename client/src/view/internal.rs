@@ -1,0 +1,80 @@
+//! What the embedded replica and the Python package need of views.
+
+use std::sync::Arc;
+
+use headwater_protocol::text::Name;
+use tokio::sync::mpsc;
+
+use super::changes::Changes;
+pub use super::changes::Update;
+use super::follower::{Input, Running};
+use super::heads::Heads;
+use super::{HeadMap, View, ViewError, ViewState};
+use crate::{Client, ClientError, FeedPosition, FeedStart, Lsn};
+
+/// An embedded replica, which can show without a sync that a view's prefix is unchanged (V4).
+pub trait LocalBarrier: Send + Sync {
+    /// Fails in a forked child.
+    fn check(&self) -> Result<(), ClientError>;
+
+    /// Starts to track the prefix on the current link, if necessary. Returns a number that differs for each link.
+    fn track(&self) -> Option<u64>;
+
+    /// An LSN that covers every write acknowledged before this call, if `link` shows that the prefix has not changed
+    /// between `since` and that LSN.
+    fn unchanged(&self, link: u64, since: Lsn) -> Option<Lsn>;
+}
+
+/// A view's local barrier, if it has one.
+pub type Local = Option<Arc<dyn LocalBarrier>>;
+
+/// Like [`Client::open_view`].
+pub async fn view<S: ViewState>(
+    client: &Client,
+    prefix: &str,
+    state: S,
+    local: Local,
+) -> Result<View<S>, ViewError> {
+    let (position, skips_gaps) = (state.position().map_err(ViewError::state)?, state.skips_gaps());
+    let (view, mut updates) = start(client, prefix, state, position, skips_gaps, local)?;
+    let apply = move || std::iter::from_fn(|| updates.blocking_recv()).for_each(Update::apply::<S>);
+    std::thread::Builder::new().name("headwater-view".into()).spawn(apply).map_err(ViewError::state)?;
+    opened(&view).await.map(|()| view)
+}
+
+/// Like [`Client::head_map`].
+pub async fn head_map(client: &Client, prefix: &str, local: Local) -> Result<View<HeadMap>, ViewError> {
+    let input = Input::Heads(Heads::default());
+    let view = View::new(Running::start(client, prefix, Box::<HeadMap>::default(), input, local));
+    opened(&view).await.map(|()| view)
+}
+
+/// Starts a view whose updates the caller applies.
+pub fn start<S: Send + Sync + 'static>(
+    client: &Client,
+    prefix: &str,
+    state: S,
+    position: Option<FeedPosition>,
+    skips_gaps: bool,
+    local: Local,
+) -> Result<(View<S>, mpsc::Receiver<Update>), ClientError> {
+    if position.as_ref().is_some_and(|position| !position.has_prefix(prefix)) {
+        return Err(ClientError::InvalidArgument(format!(
+            "the view's state was built for another prefix than `{}`; use that prefix, or discard the state",
+            Name(prefix)
+        )));
+    }
+    let (updates, receiver) = mpsc::channel(1);
+    let input = Input::Changes(Changes { start: position.map(FeedStart::After), skips_gaps, updates });
+    Ok((View::new(Running::start(client, prefix, Box::new(state), input, local)), receiver))
+}
+
+/// Waits until a view has caught up with a node, or has failed.
+pub async fn opened<S>(view: &View<S>) -> Result<(), ViewError> {
+    view.running.shared.opened().await
+}
+
+/// Stops a view without waiting.
+pub fn stop<S>(view: &View<S>) {
+    view.running.stop();
+}

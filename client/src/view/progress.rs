@@ -1,0 +1,152 @@
+//! Decides whether a view's state is current for a read. No I/O.
+
+use tokio::time::Instant;
+
+use crate::{Consistency, Lsn};
+
+/// A read, as of its arrival.
+pub(super) struct Read {
+    consistency: Consistency,
+    /// The session's position.
+    session: Lsn,
+    arrival: Instant,
+    /// The number of syncs that were sent before it.
+    syncs: u64,
+}
+
+impl Read {
+    fn requested(&self) -> Lsn {
+        if let Consistency::AtLeast(lsn) = self.consistency { lsn } else { Lsn::ZERO }
+    }
+
+    fn floor(&self) -> Lsn {
+        self.session.max(self.requested())
+    }
+
+    /// Its LSN, given a state that is current, and the same from `lsn` to `end`. The log may not be committed up to `end`.
+    pub(super) fn within(&self, lsn: Lsn, end: Lsn) -> Option<Lsn> {
+        Some(lsn.max(self.floor().min(end))).filter(|lsn| *lsn >= self.requested())
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Decision {
+    Serve(Lsn),
+    /// It needs a sync at this level.
+    Sync(Consistency),
+    /// The state is not at a clean position.
+    Wait,
+    /// It requests an LSN that the cluster has not committed.
+    Retry,
+}
+
+#[derive(Clone, Copy)]
+struct Sync {
+    number: u64,
+    is_strong: bool,
+    sent_at: Instant,
+    /// The embedded replica's link that was tracking the prefix by then (V5).
+    link: Option<u64>,
+}
+
+/// V5: what holds only for one stream. The next may come from a node with another history.
+#[derive(Default)]
+struct Stream {
+    has_mark: bool,
+    in_flight: Option<Sync>,
+    /// The number of the last completed sync, and the last strong one.
+    completed: u64,
+    strong: Option<Sync>,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// V2: the state is the prefix's at both of these LSNs, and between them. `None` unless the position is clean.
+    clean: Option<(Lsn, Lsn)>,
+    /// Whether the state has reached a mark since it was opened or reset.
+    is_built: bool,
+    /// The state has every write that was acknowledged before this time.
+    fresh_at: Option<Instant>,
+    syncs: u64,
+    stream: Stream,
+}
+
+impl Progress {
+    /// The caller must have loaded `session` first (R1).
+    pub(super) fn arrive(&self, consistency: Consistency, session: Lsn, arrival: Instant) -> Read {
+        Read { consistency, session, arrival, syncs: self.syncs }
+    }
+
+    pub(super) fn decide(&self, read: &Read) -> Decision {
+        let Some((first, last)) = self.clean else { return Decision::Wait };
+        let is_recent = match read.consistency {
+            Consistency::Strong => false,
+            Consistency::Bounded(age) => self.fresh_at.is_some_and(|at| read.arrival - at < age),
+            Consistency::AtLeast(_) | Consistency::Eventual => true,
+        };
+        if is_recent && last >= read.floor() {
+            // A higher LSN would make the session's other views sync, and they this one.
+            Decision::Serve(first.max(read.floor()))
+        } else if self.stream.strong.is_some_and(|sync| sync.number > read.syncs) {
+            if last >= read.requested() { Decision::Serve(last) } else { Decision::Retry }
+        } else if is_recent && self.stream.completed <= read.syncs {
+            // This needs no RW, and suffices unless the node lags.
+            Decision::Sync(Consistency::Eventual)
+        } else {
+            Decision::Sync(Consistency::Strong)
+        }
+    }
+
+    /// The link whose local barrier applies to the state, and the state's LSN (V4, V5).
+    pub(super) fn tracked(&self) -> Option<(u64, Lsn)> {
+        Some((self.stream.strong?.link?, self.clean?.1))
+    }
+
+    /// A node that has not reached this LSN may have an earlier state.
+    pub(super) fn changed_at(&self) -> Lsn {
+        self.clean.map_or(Lsn::ZERO, |(first, _)| first)
+    }
+
+    pub(super) fn has_mark(&self) -> bool {
+        self.stream.has_mark
+    }
+
+    /// Returns whether the caller must now send the sync.
+    pub(super) fn begin_sync(&mut self, level: Consistency, link: Option<u64>, now: Instant) -> bool {
+        let is_free = self.stream.has_mark && self.stream.in_flight.is_none();
+        if is_free {
+            self.syncs += 1;
+            let is_strong = level == Consistency::Strong;
+            self.stream.in_flight = Some(Sync { number: self.syncs, is_strong, sent_at: now, link });
+        }
+        is_free
+    }
+
+    /// The state has changed. `lsn` is its position, if that is clean.
+    pub(super) fn change(&mut self, lsn: Option<Lsn>) {
+        self.clean = lsn.filter(|_| self.is_built).map(|lsn| (lsn, lsn));
+    }
+
+    pub(super) fn mark(&mut self, lsn: Lsn, synced: bool) {
+        let earlier = self.clean.filter(|_| self.stream.has_mark);
+        self.clean = Some(earlier.map_or((lsn, lsn), |(first, last)| (first, last.max(lsn))));
+        (self.is_built, self.stream.has_mark) = (true, true);
+        if let Some(sync) = self.stream.in_flight.take_if(|_| synced) {
+            self.stream.completed = sync.number;
+            if sync.is_strong {
+                (self.stream.strong, self.fresh_at) = (Some(sync), Some(sync.sent_at));
+            }
+        }
+    }
+
+    pub(super) fn end_stream(&mut self) {
+        self.stream = Stream::default();
+    }
+
+    pub(super) fn reset(&mut self) {
+        *self = Progress { syncs: self.syncs, ..Progress::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,193 @@
+//! Streams a view's input: a feed or a prefix watch, with marks at clean positions (V2, V3).
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::stream::{self, BoxStream, StreamExt};
+use headwater_protocol::feed::FeedStart;
+use headwater_protocol::{Consistency, Error, Lsn};
+use headwater_shard_log::{AsyncLog, Whole};
+use tokio::sync::{Notify, mpsc};
+
+use super::{feed, prefix_watch};
+use crate::memory::Account;
+use crate::{FeedSource, Origin, Reply};
+
+/// The fields of an [`Operation::View`](crate::Operation::View).
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ViewRequest {
+    pub(crate) prefix: String,
+    pub(crate) start: Option<Box<FeedStart>>,
+    pub(crate) consistency: Consistency,
+    /// `None` if the connection has another view.
+    pub(crate) syncs: Option<mpsc::Receiver<Barrier>>,
+}
+
+/// How current the node must be, as of a request's arrival.
+pub(crate) struct Barrier {
+    consistency: Consistency,
+    arrival: Instant,
+    deadline: Instant,
+}
+
+impl Barrier {
+    /// Returns an LSN that the state has reached, and that meets the level.
+    async fn pass(self, source: &Arc<impl FeedSource>, account: &Account) -> Result<Lsn, Error> {
+        match source
+            .barrier(self.consistency, Origin::new(self.arrival, self.deadline, account))
+            .reply()
+            .await
+        {
+            Reply::Error(error) => Err(error),
+            reply => Ok(reply.lsn().unwrap_or_default()),
+        }
+    }
+}
+
+/// Passes a connection's syncs to its view.
+#[derive(Default)]
+pub(crate) struct Syncs(Option<mpsc::Sender<Barrier>>);
+
+impl Syncs {
+    #[cold]
+    pub(crate) fn connect(&mut self, view: &mut ViewRequest) {
+        if self.0.as_ref().is_none_or(mpsc::Sender::is_closed) {
+            (self.0, view.syncs) = Some(mpsc::channel(1)).unzip();
+        }
+    }
+
+    pub(crate) fn send(
+        &self,
+        consistency: Consistency,
+        arrival: Instant,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let invalid = |why: &str| Error::InvalidArgument(why.into());
+        let view = self.0.as_ref().ok_or_else(|| invalid("this connection has no view to sync"))?;
+        view.try_send(Barrier { consistency, arrival, deadline }).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => invalid("this connection has another sync in flight"),
+            mpsc::error::TrySendError::Closed(_) => Error::Stopping,
+        })
+    }
+}
+
+/// Makes an idle stream report its position. Only a view's stream has one.
+pub(super) type Wakeup = Option<Arc<Notify>>;
+
+pub(super) async fn woken(wakeup: &Wakeup) -> Option<()> {
+    wakeup.as_ref()?.notified().await;
+    Some(())
+}
+
+impl ViewRequest {
+    /// The replies to this request.
+    pub fn stream(
+        self,
+        source: Arc<impl FeedSource>,
+        log: AsyncLog,
+        origin: Origin<'_>,
+    ) -> BoxStream<'static, Reply> {
+        let ViewRequest { prefix, start, consistency, syncs: Some(syncs) } = self else {
+            return failed(Error::InvalidArgument("this connection already has a view".into()));
+        };
+        let (wakeup, account) = (Arc::new(Notify::new()), origin.account.clone());
+        let replies = {
+            let (source, log, wakeup) = (source.clone(), log.clone(), Some(wakeup.clone()));
+            let barrier = Barrier { consistency, arrival: origin.arrival, deadline: origin.deadline };
+            match start {
+                Some(start) => feed::open(source, log, prefix.into(), *start, consistency, origin, wakeup),
+                None => heads(source, log, prefix, barrier, account.clone(), wakeup),
+            }
+        };
+        let marks =
+            Box::new(Marks { source, log, account, replies, wakeup, syncs, sync: None, is_due: true });
+        stream::unfold(marks, |mut marks| async { Some((marks.next().await?, marks)) }).boxed()
+    }
+}
+
+fn failed(error: Error) -> BoxStream<'static, Reply> {
+    stream::iter([error.into()]).boxed()
+}
+
+/// A prefix watch with a mark after each complete set of states.
+fn heads(
+    source: Arc<impl FeedSource>,
+    log: AsyncLog,
+    prefix: String,
+    barrier: Barrier,
+    account: Account,
+    wakeup: Wakeup,
+) -> BoxStream<'static, Reply> {
+    let open = async move {
+        match barrier.pass(&source, &account).await {
+            Ok(_) => {
+                prefix_watch::open(log, prefix.into(), false, move || source.position(), &account, wakeup)
+            }
+            Err(error) => failed(error),
+        }
+    };
+    let with_mark = |reply| match reply {
+        Reply::Changed { ref shards, more, lsn } => {
+            [(!shards.is_empty()).then_some(reply), (!more).then_some(Reply::Mark { lsn, synced: false })]
+        }
+        error => [Some(error), None],
+    };
+    stream::once(open)
+        .flatten()
+        .flat_map(move |reply| stream::iter(with_mark(reply).into_iter().flatten()))
+        .boxed()
+}
+
+/// Passes on a stream, with only those of its marks that the client needs.
+struct Marks<S> {
+    source: Arc<S>,
+    log: AsyncLog,
+    account: Account,
+    replies: BoxStream<'static, Reply>,
+    wakeup: Arc<Notify>,
+    syncs: mpsc::Receiver<Barrier>,
+    sync: Option<Passed>,
+    /// Whether the client cannot tell that its position is clean.
+    is_due: bool,
+}
+
+/// A sync that has passed its barrier at `lsn`. No shard has changed between `changed` and `lsn`.
+struct Passed {
+    lsn: Lsn,
+    changed: Lsn,
+}
+
+impl<S: FeedSource> Marks<S> {
+    async fn next(&mut self) -> Option<Reply> {
+        loop {
+            let reply = tokio::select! {
+                biased;
+                Some(barrier) = self.syncs.recv(), if self.sync.is_none() => {
+                    let lsn = match barrier.pass(&self.source, &self.account).await {
+                        Ok(lsn) => lsn,
+                        Err(error) => return Some(error.into()),
+                    };
+                    self.sync = Some(Passed { lsn, changed: self.log.view(Whole).await.snapshot().lsn() });
+                    self.wakeup.notify_one();
+                    continue;
+                }
+                reply = self.replies.next() => reply?,
+            };
+            match reply {
+                Reply::Mark { lsn, .. } => {
+                    let was_due = std::mem::take(&mut self.is_due);
+                    // V3: the stream may have read up to this mark before the barrier.
+                    if let Some(sync) = self.sync.take_if(|sync| lsn >= sync.changed) {
+                        return Some(Reply::Mark { lsn: lsn.max(sync.lsn), synced: true });
+                    } else if !was_due {
+                        continue;
+                    }
+                }
+                Reply::Feed { ref batch, .. } => self.is_due |= !batch.is_clean(),
+                _ => self.is_due = true,
+            }
+            return Some(reply);
+        }
+    }
+}
