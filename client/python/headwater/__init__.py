@@ -1,6 +1,6 @@
 """The Headwater client. Start with `Client.connect` or `AsyncClient.connect`."""
 
-from . import _coroutines
+from . import _coroutines, _head_map, _view
 from ._errors import (
     AccessError,
     ClosedError,
@@ -14,8 +14,11 @@ from ._errors import (
     ShardNotFoundError,
     UnavailableError,
     UnknownOutcomeError,
+    ViewError,
 )
+from ._head_map import AsyncHeadMap, HeadMap
 from ._native import AsyncClient, AsyncStream, Client, Commit, Stream, __version__
+from ._sqlite import SQLiteState
 from ._types import (
     Batch,
     Change,
@@ -30,13 +33,25 @@ from ._types import (
     Shard,
     Written,
 )
+from ._view import AsyncRead, AsyncView, Read, View, ViewState
 
 _coroutines.mark_methods()
+# These run Python code, which the extension avoids.
+for _class, _name, _method in [
+    (Client, "view", _view.open_view),
+    (Client, "head_map", _head_map.open_head_map),
+    (AsyncClient, "view", _view.open_async_view),
+    (AsyncClient, "head_map", _head_map.open_async_head_map),
+]:
+    setattr(_class, _name, _method)
 
 __all__ = [
     "AccessError",
     "AsyncClient",
+    "AsyncHeadMap",
+    "AsyncRead",
     "AsyncStream",
+    "AsyncView",
     "Batch",
     "Change",
     "Client",
@@ -47,14 +62,17 @@ __all__ = [
     "ConflictError",
     "Entry",
     "GapError",
+    "HeadMap",
     "HeadwaterError",
     "HistoryChangedError",
     "InvalidArgumentError",
     "Page",
+    "Read",
     "Removed",
     "ReplicaOptions",
     "ReplicaStatus",
     "RetentionPolicy",
+    "SQLiteState",
     "Shard",
     "ShardDeletedError",
     "ShardExistsError",
@@ -62,6 +80,9 @@ __all__ = [
     "Stream",
     "UnavailableError",
     "UnknownOutcomeError",
+    "View",
+    "ViewError",
+    "ViewState",
     "Written",
     "__version__",
 ]

@@ -61,5 +61,9 @@ class HistoryChangedError(HeadwaterError):
     """The cluster has lost changes that a feed or watch delivered. Rebuild what depends on them."""
 
 
+class ViewError(HeadwaterError):
+    """A view's state has failed or is unusable. If `apply` or `reset` raised an exception, that is the `__cause__`."""
+
+
 class ClosedError(HeadwaterError):
-    """The client is closed, or the stream or operation was inherited through a fork."""
+    """The client or view is closed, or the stream, view or operation was inherited through a fork."""

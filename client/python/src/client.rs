@@ -22,6 +22,7 @@ use crate::results::{Object, Output};
 use crate::runner::{Runner, ready};
 use crate::source::{FeedSource, Source, WatchState};
 use crate::stream::BaseStream;
+use crate::view::{RawHeadMap, RawView};
 
 type Name = Arg<ShardName>;
 type Data = Arg<Bytes>;
@@ -403,6 +404,23 @@ impl BaseClient {
                 feed,
             })
         })
+    }
+
+    /// For `view`, in `_view.py`.
+    fn _view<'py>(
+        &self,
+        py: Python<'py>,
+        prefix: String,
+        position: Option<&str>,
+        skips_gaps: bool,
+    ) -> Object<'py> {
+        let position = position.map(str::parse).transpose().map_err(invalid)?;
+        self.read(py, |backend| RawView::start(self.runner(&backend), backend, prefix, position, skips_gaps))
+    }
+
+    /// For `head_map`, in `_head_map.py`.
+    fn _head_map<'py>(&self, py: Python<'py>, prefix: String) -> Object<'py> {
+        self.read(py, |backend| RawHeadMap::open(self.runner(&backend), backend, prefix))
     }
 
     /// A shard's present and future entries, from the seqno `start` on.

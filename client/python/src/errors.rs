@@ -13,7 +13,7 @@ macro_rules! exceptions {
 }
 exceptions! {
     HeadwaterError UnknownOutcomeError ConflictError UnavailableError AccessError InvalidArgumentError
-    ShardNotFoundError ShardExistsError ShardDeletedError GapError HistoryChangedError ClosedError
+    ShardNotFoundError ShardExistsError ShardDeletedError GapError HistoryChangedError ClosedError ViewError
 }
 
 pub(crate) fn invalid(why: impl Display) -> PyErr {
@@ -47,6 +47,20 @@ impl From<OpenError> for Failure {
             OpenError::InvalidOption(_) => invalid(error).into(),
             OpenError::Unavailable(_) => UnavailableError::new_err(error.to_string()).into(),
             _ => HeadwaterError::new_err(error.to_string()).into(),
+        }
+    }
+}
+
+impl From<headwater_client::ViewError> for Failure {
+    fn from(error: headwater_client::ViewError) -> Failure {
+        use headwater_client::ViewError::{Behind, Client, Closed, Gap};
+        let message = error.to_string();
+        match error {
+            Client(error) => error.into(),
+            Gap(gap) => Failure::Gap { message, shards: gap.shards },
+            Behind(_) => UnavailableError::new_err(message).into(),
+            Closed => ClosedError::new_err(message).into(),
+            _ => ViewError::new_err(message).into(),
         }
     }
 }

@@ -17,6 +17,7 @@ mod backend;
 mod reads;
 mod source;
 mod stream;
+mod view;
 mod client;
 
 // The GIL keeps other threads out of this module's locks during a fork.
@@ -30,6 +31,7 @@ mod _native {
         client::{AsyncClient, BaseClient, Client},
         commit::Commit,
         stream::{AsyncStream, BaseStream, Stream},
+        view::{Guard, RawHeadMap, RawView},
     };
 
     #[pymodule_init]

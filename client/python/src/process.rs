@@ -35,7 +35,7 @@ impl Process {
 
     pub(crate) fn check(&self) -> PyResult<()> {
         let message =
-            "this stream or operation was started before a fork; start it again in the child process";
+            "this stream, view or operation was started before a fork; start it again in the child process";
         if self.is_current() { Ok(()) } else { Err(ClosedError::new_err(message)) }
     }
 }

@@ -106,6 +106,7 @@ outputs! { py:
         let (entry, (lsn, step, time_ms)) = (timed.0, fields(timed.1));
         new!(py, Entry(entry.seqno.get(), &*entry.data, lsn, step, time_ms))
     },
+    item: (ShardName, Entry) => (item.0.as_str(), (item.1, None).into_python(py)?).into_bound_py_any(py),
     timed: TimedShard => {
         let (ShardInfo { name, lo, head, lsn, data_bytes, deleted, head_data, .. }, meta) = timed;
         let entry = head_data.map(|data| (Entry { seqno: head, data }, meta)).into_python(py)?;

@@ -1,0 +1,198 @@
+"""Views: consistent reads of state that the application derives from the feed."""
+
+import inspect
+import threading
+import weakref
+from contextlib import ExitStack, suppress
+from typing import Any, Generic, Protocol, Self, TypeVar
+
+from ._errors import ClosedError, InvalidArgumentError, ViewError
+from ._native import AsyncClient, Client, Guard, RawView
+from ._sqlite import SQLiteState
+from ._types import Batch
+
+T = TypeVar("T")
+
+
+class ViewState(Protocol):
+    """What a view keeps current. `apply` and `reset` run on the view's own thread, and never during a read.
+
+    Set `skips_gaps = True` if it depends only on entries that still exist, because it handles truncates and deletions.
+    Otherwise, the view fails with `GapError` if an entry is removed before it arrives.
+    """
+
+    def apply(self, batch: Batch, /) -> None:
+        """Applies a batch, which may be empty. Durable state must store its position atomically with its effects."""
+
+    def position(self) -> str | None:
+        """The stored position, after which the view starts. With None, it resets the state and builds it again."""
+
+    def reset(self) -> None:
+        """Discards the state and its position."""
+
+
+class _Applier(threading.Thread):
+    """The view's thread. It has no reference to the view, which therefore stops when it becomes unreachable."""
+
+    def __init__(self, raw: RawView, state: ViewState, resources: ExitStack) -> None:
+        super().__init__(name="headwater-view", daemon=True)
+        self.raw, self.state, self.resources = raw, state, resources
+        self.error: BaseException | None = None
+
+    def run(self) -> None:
+        with self.resources, suppress(ClosedError):
+            while True:
+                self.raw.finish_update(self._update(self.raw.next_update()))
+
+    def _update(self, batch: Batch | None) -> str | None:
+        try:
+            if batch is None:
+                self.state.reset()
+            else:
+                self.state.apply(batch)
+        except BaseException as error:
+            self.error = error
+            return ascii(error)
+        return None
+
+
+class _BaseView:
+    def __init__(self, raw: RawView, state: ViewState, resources: ExitStack) -> None:
+        self._raw = raw
+        self._reader: Any = state._reader if isinstance(state, SQLiteState) else lambda: state
+        self._applier = _Applier(raw, state, resources.pop_all())
+        self._applier.start()
+        weakref.finalize(self, raw.close).atexit = False
+
+    def _explain(self, error: BaseException) -> None:
+        if isinstance(error, ViewError):
+            error.__cause__ = self._applier.error
+
+
+class _BaseRead:
+    __slots__ = ("_consistency", "_guard", "_view")
+
+    def __init__(self, view: _BaseView, consistency: str) -> None:
+        self._view, self._consistency = view, consistency
+        self._guard: Guard | None = None
+
+    @property
+    def lsn(self) -> int:
+        """The LSN that the read reflects. Pass it to `Commit.if_prefix_unchanged` to make a write depend on it."""
+        if self._guard is None:
+            raise InvalidArgumentError("a read has an LSN only once its `with` block has begun")
+        return self._guard.lsn
+
+    def _release(self, _type: object = None, _error: object = None, _traceback: object = None) -> None:
+        if self._guard is not None:
+            self._guard.release()
+
+
+class Read(_BaseRead, Generic[T]):
+    """One read of a view. Its `with` block gets the state, which does not change until the block ends."""
+
+    __slots__ = ()
+
+    def __enter__(self) -> T:
+        try:
+            self._guard = self._view._raw.read(self._consistency)
+            state: T = self._view._reader()
+        except BaseException as error:
+            self._release()
+            self._view._explain(error)
+            raise
+        return state
+
+    __exit__ = _BaseRead._release
+
+
+class AsyncRead(_BaseRead, Generic[T]):
+    """Like `Read`, for `async with`."""
+
+    __slots__ = ()
+
+    async def __aenter__(self) -> T:
+        try:
+            self._guard = await self._view._raw.read(self._consistency)
+            state: T = self._view._reader()
+        except BaseException as error:
+            self._release()
+            self._view._explain(error)
+            raise
+        return state
+
+    async def __aexit__(self, *_: object) -> None:
+        self._release()
+
+
+class View(_BaseView, Generic[T]):
+    """State that follows a prefix, from `Client.view`. Threads can share it."""
+
+    def read(self, *, consistency: str = "strong") -> Read[T]:
+        """A context manager that waits until the state meets the level. Do not nest reads of one view."""
+        return Read(self, consistency)
+
+    def close(self) -> None:
+        """Stops the view, and waits for its last batch. Another view can then use the state."""
+        self._raw.close()
+        self._applier.join()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncView(_BaseView, Generic[T]):
+    """Like `View`, from `await AsyncClient.view`."""
+
+    def read(self, *, consistency: str = "strong") -> AsyncRead[T]:
+        return AsyncRead(self, consistency)
+
+    async def close(self) -> None:
+        self._raw.close()
+        import asyncio  # A blocking program need not load it.
+
+        await asyncio.to_thread(self._applier.join)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+def _prepare(state: ViewState, resources: ExitStack) -> tuple[str | None, bool]:
+    for name in ("apply", "position", "reset", *(["handle"] if isinstance(state, SQLiteState) else [])):
+        if not callable(method := getattr(state, name, None)) or inspect.iscoroutinefunction(method):
+            raise TypeError(f"a view's state needs the method `{name}`, which must not be async")
+    if isinstance(state, SQLiteState):
+        state._open(resources)
+    return state.position(), bool(getattr(state, "skips_gaps", False))
+
+
+def open_view(self: Client, prefix: str, state: ViewState) -> View[Any]:
+    """Keeps `state` current with the changes under a prefix, and returns once it has caught up with a node."""
+    with ExitStack() as resources:
+        view: View[Any] = View(self._view(prefix, *_prepare(state, resources)), state, resources)
+    try:
+        view._raw.opened()
+    except BaseException as error:
+        view.close()
+        view._explain(error)
+        raise
+    return view
+
+
+async def open_async_view(self: AsyncClient, prefix: str, state: ViewState) -> AsyncView[Any]:
+    """Keeps `state` current with the changes under a prefix, and returns once it has caught up with a node."""
+    with ExitStack() as resources:
+        view: AsyncView[Any] = AsyncView(await self._view(prefix, *_prepare(state, resources)), state, resources)
+    try:
+        await view._raw.opened()
+    except BaseException as error:
+        await view.close()
+        view._explain(error)
+        raise
+    return view
