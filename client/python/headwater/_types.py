@@ -138,6 +138,10 @@ class ReplicaOptions:
     rdma_tos: int | None = None
     busy_poll: float = 0.0
     """How many seconds its thread polls for the next record before it sleeps, up to 1. That takes a core."""
+    background: bool = False
+    """Whether `connect` returns at once. Reads then go to the nodes until the replica has attached."""
+    offline_reads: bool = False
+    """Whether eventual reads use its last state while no node responds, even if the session has seen a later one."""
 
 
 @dataclass(slots=True)

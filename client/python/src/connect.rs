@@ -65,6 +65,8 @@ struct Replica {
     rdma: String,
     rdma_tos: Option<u8>,
     busy_poll: f64,
+    background: bool,
+    offline_reads: bool,
 }
 
 impl Replica {
@@ -88,6 +90,7 @@ impl Replica {
         options.rdma_tos = self.rdma_tos;
         options.busy_poll = Duration::try_from_secs_f64(self.busy_poll)
             .map_err(|_| invalid(format!("`busy_poll` must be 0 to 1 seconds, not {}", self.busy_poll)))?;
+        (options.background, options.offline_reads) = (self.background, self.offline_reads);
         Ok(options)
     }
 }

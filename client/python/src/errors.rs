@@ -43,10 +43,11 @@ impl From<PyErr> for Failure {
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Failure {
         match error {
-            OpenError::Client(error) => error.into(),
             OpenError::InvalidOption(_) => invalid(error).into(),
             OpenError::Unavailable(_) => UnavailableError::new_err(error.to_string()).into(),
-            _ => HeadwaterError::new_err(error.to_string()).into(),
+            _ => error
+                .client_error()
+                .map_or_else(|| HeadwaterError::new_err(error.to_string()).into(), Failure::Client),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_client::Client;
+use headwater_client::{Client, ClientError};
 use headwater_protocol::status::Role;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -35,8 +35,16 @@ pub(crate) fn start(client: Client, shared: Arc<Shared>) -> watch::Receiver<Vec<
 async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String>>) {
     for tick in (1..=TICKS).cycle() {
         sleep(TICK).await;
-        if tick == TICKS || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_))) {
+        let may_be_offline = shared.options.offline_reads
+            && (shared.status().problem.is_some() || *shared.is_offline.borrow());
+        if tick == TICKS
+            || may_be_offline
+            || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_)))
+        {
             let reports = client.reports().await;
+            let are_silent =
+                reports.iter().all(|(_, report)| report.as_ref().is_err_and(ClientError::is_transient));
+            shared.is_offline.send_replace(shared.options.offline_reads && are_silent);
             for report in
                 reports.iter().flat_map(|(_, report)| report).filter(|report| report.role == Role::Rw)
             {

@@ -1,5 +1,9 @@
 use headwater_client::ClientError;
+use headwater_protocol::{Error, Lsn};
 use thiserror::Error;
+
+/// Marks a refusal because of the user's role. The handshake has no code for that.
+const DENIED: &str = " may not replicate";
 
 /// Why a replica cannot start to replicate.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -23,6 +27,17 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// The error that a client reports for the same cause. `None` if only a replica can have that.
+    pub fn client_error(&self) -> Option<ClientError> {
+        Some(match self.clone() {
+            OpenError::Client(error) => error,
+            OpenError::InvalidOption(why) => ClientError::InvalidArgument(why),
+            OpenError::Refused(why) if why.contains(DENIED) => Error::Denied(why).into(),
+            OpenError::Unavailable(why) => Error::ReplicaBehind { applied: Lsn::ZERO, why }.into(),
+            OpenError::Refused(_) | OpenError::TooLarge(_) => return None,
+        })
+    }
+
     pub(crate) fn unavailable(why: impl ToString) -> OpenError {
         OpenError::Unavailable(why.to_string())
     }

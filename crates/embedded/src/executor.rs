@@ -49,6 +49,7 @@ impl Drop for OwnedRuntime {
 }
 
 /// Runs a link's fetcher on the threads that read, so that a fetch needs no hand-off.
+#[derive(Clone)]
 pub(crate) enum Executor {
     /// The application's runtime.
     Application(Handle),

@@ -173,13 +173,12 @@ impl Driver {
         let memory_max = self.shared.options.memory_bytes_max;
         self.shared.copies.fetch_add(1, Ordering::Relaxed);
         let download = Download { stream, shared: &self.shared };
-        let copied = copy::read(&mut BufReader::with_capacity(64 << 10, download), memory_max);
-        if let Ok((log, _)) = &copied
-            && log.has_evicted()
-        {
-            warn!(entries = log.evicted().0, "embedded replica lacks entries that the RW cannot read");
+        let newest = self.shared.selection.newest;
+        let copied = copy::read_newest(&mut BufReader::with_capacity(64 << 10, download), memory_max, newest);
+        if let Ok((_, _, entries @ 1..)) = &copied {
+            warn!(entries, "embedded replica lacks entries that the RW cannot read");
         }
-        let (log, consistency_point) = copied.map_err(|error| match error.kind() {
+        let (log, consistency_point, _) = copied.map_err(|error| match error.kind() {
             io::ErrorKind::QuotaExceeded => OpenError::TooLarge(memory_max),
             _ => OpenError::Unavailable(format!("cannot copy the state from {}: {error}", self.peer.rw)),
         })?;

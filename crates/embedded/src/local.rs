@@ -1,6 +1,6 @@
 //! Routes a read: to the replica at once, to the replica after a wait, or to a node (M3).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use headwater_client::{Client, ClientError};
@@ -17,7 +17,8 @@ use crate::shared::{LOCAL_READS, REMOTE_READS, Shared, check_current};
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _follower: Arc<Follower>,
+    /// Set once an RW has been found.
+    pub(crate) _follower: Arc<OnceLock<Follower>>,
 }
 
 /// How far a read has come without waiting.
@@ -26,6 +27,12 @@ pub(crate) enum Route<T> {
     /// It needs a fetch, or more of the log.
     Wait,
     Node,
+}
+
+impl<T> Route<T> {
+    fn served(self) -> Option<T> {
+        if let Route::Served(output) = self { Some(output) } else { None }
+    }
 }
 
 impl Session {
@@ -77,14 +84,44 @@ impl Session {
             let arrival = state.nanos(now.checked_sub(age).unwrap_or(now));
             state.strong_on(&upstream, &query, arrival, deadline).await.ok()?
         };
-        match self.finish(timeout_at(deadline.into(), serve).await.ok()?) {
-            Route::Served(output) => Some(output),
-            Route::Wait | Route::Node => None,
+        self.finish(timeout_at(deadline.into(), serve).await.ok()?).served()
+    }
+
+    /// Sends the read to a node, with the time that is left since `began`. An offline read stops waiting for it.
+    pub(crate) async fn on_node<R: Read>(
+        &self,
+        read: R,
+        consistency: Consistency,
+        began: Instant,
+    ) -> Result<R::Result, ClientError> {
+        let remote = self.remote(read, consistency, began);
+        if !(self.shared.options.offline_reads && consistency == Consistency::Eventual) {
+            return remote.await;
+        }
+        let offline = async {
+            self.shared.is_offline.subscribe().wait_for(|is_offline| *is_offline).await.ok()?;
+            self.last_state(read).await
+        };
+        let result = tokio::select! {
+            biased;
+            Some(output) = offline => return Ok(output),
+            result = remote => result,
+        };
+        match result {
+            Err(error) if error.is_transient() => self.last_state(read).await.ok_or(error),
+            result => result,
         }
     }
 
-    /// Sends the read to a node, with the time that is left since `began`.
-    pub(crate) async fn on_node<R: Read>(
+    /// Serves a read from the state, however stale that is.
+    async fn last_state<R: Read>(&self, read: R) -> Option<R::Result> {
+        let query = Selected { observed: Lsn::ZERO, ..self.query(read) };
+        let state = self.shared.state.load_full().filter(|_| read.is_within(query.selection))?;
+        state.positions.consistent()?;
+        self.finish(state.serve_applied(state.log.view(&query).await, Served::Local)).served()
+    }
+
+    async fn remote<R: Read>(
         &self,
         read: R,
         consistency: Consistency,
@@ -93,7 +130,12 @@ impl Session {
         self.shared.counts.add(REMOTE_READS, 1);
         // If the process was paused meanwhile, the nodes still get their half.
         let waited = began.elapsed().min(self.shared.deadline / 2);
-        read.remote(&self.client.with_deadline(self.shared.deadline - waited), consistency).await
+        let result =
+            read.remote(&self.client.with_deadline(self.shared.deadline - waited), consistency).await?;
+        if let Some(state) = self.shared.state.load().as_ref().filter(|_| self.shared.selection.with_bounds) {
+            R::learn(&result, &state.log);
+        }
+        Ok(result)
     }
 
     #[inline]

@@ -31,6 +31,12 @@ pub struct ReplicaOptions {
     /// How long the replica's thread polls for the next record before it sleeps, up to 1 s. That lowers latency, and
     /// takes a core while there are writes. Default: zero.
     pub busy_poll: Duration,
+    /// Whether `open` returns at once. Reads then go to the nodes until the replica has attached, and only its status and
+    /// the log show why it cannot. Default: false.
+    pub background: bool,
+    /// Whether eventual reads use its last state while no node responds. That can be older than what the session has
+    /// seen. Default: false.
+    pub offline_reads: bool,
 }
 
 impl Default for ReplicaOptions {
@@ -45,6 +51,8 @@ impl Default for ReplicaOptions {
             rdma: "auto".into(),
             rdma_tos: None,
             busy_poll: Duration::ZERO,
+            background: false,
+            offline_reads: false,
         }
     }
 }
@@ -67,7 +75,9 @@ impl ReplicaOptions {
             format!("`busy_poll` must be at most {BUSY_POLL_MAX:?}")
         } else {
             let prefixes = if self.prefixes.is_empty() { vec![String::new()] } else { self.prefixes.clone() };
-            return Ok(Selection::new(prefixes, self.newest.and_then(NonZero::new)));
+            let mut selection = Selection::new(prefixes, self.newest.and_then(NonZero::new));
+            selection.with_bounds = self.newest.is_some();
+            return Ok(selection);
         }))
     }
 }

@@ -8,7 +8,7 @@ use headwater_replica::may_be_trimmed;
 use headwater_shard_log::query::{
     HeadQuery, HeadsQuery, ListQuery, NamesQuery, Range, RangeQuery, Scanned, Start,
 };
-use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
+use headwater_shard_log::{Bounds, Cold, Query, Scope, ShardLog};
 
 /// A result with the LSN that it reflects. `None` if only a node can give it, or its error.
 pub(crate) type Found<T> = Option<(T, Lsn)>;
@@ -32,11 +32,14 @@ pub(crate) trait Read: Query + Copy {
     ) -> Found<Self::Result>;
 
     async fn remote(self, client: &Client, consistency: Consistency) -> Result<Self::Result, ClientError>;
+
+    /// Takes unknown sizes from a node's result, so that the next such read is local.
+    fn learn(_result: &Self::Result, _log: &ShardLog) {}
 }
 
 /// Whether the shard's lowest seqno and size are the RW's.
-fn is_complete(shard: &ShardInfo, selection: &Selection) -> bool {
-    shard.deleted || !may_be_trimmed(selection, shard.lo, shard.head)
+fn is_complete(shard: &ShardInfo) -> bool {
+    shard.data_bytes != Cold::UNKNOWN_BYTES
 }
 
 /// A read of a state that has only this selection.
@@ -91,8 +94,12 @@ impl Read for RangeQuery<'_> {
         // H7: evicted entries could not be copied.
         let Scanned { entries, more, reflects, .. } = output.ok()?;
         let may_lack_entries = bounds.is_some_and(|Bounds { lo, head, .. }| {
-            let wants_older = if let Start::From(from) = self.range.start { from < lo } else { !more };
-            wants_older && may_be_trimmed(selection, lo, head)
+            // After a copy from an older RW, `lo` can be too low, and `more` then wrong.
+            let first = match self.range.start {
+                Start::From(from) => (from < lo).then_some(lo),
+                _ => entries.first().map(|entry| entry.seqno),
+            };
+            first.is_some_and(|first| may_be_trimmed(selection, first, head))
         });
         (!may_lack_entries).then_some((Scan { entries, more, reflects }, reflects.lsn))
     }
@@ -109,14 +116,17 @@ impl Read for RangeQuery<'_> {
 impl Read for HeadsQuery<'_> {
     type Result = Heads;
 
+    fn learn(heads: &Heads, log: &ShardLog) {
+        heads.shards.iter().flatten().for_each(|shard| log.learn_size(shard));
+    }
+
     fn is_within(&self, selection: &Selection) -> bool {
         self.shards.len() <= HEADS_MAX && self.shards.iter().all(|shard| selection.includes(shard.as_str()))
     }
 
-    fn local(self, output: Self::Output, _: Option<Bounds>, selection: &Selection) -> Found<Heads> {
+    fn local(self, output: Self::Output, _: Option<Bounds>, _: &Selection) -> Found<Heads> {
         let (shards, _, reflects) = output.ok()?;
-        let has_all =
-            !self.lacks_data(&shards) && shards.iter().flatten().all(|shard| is_complete(shard, selection));
+        let has_all = !self.lacks_data(&shards) && shards.iter().flatten().all(is_complete);
         has_all.then(|| (Heads::new(shards, reflects), reflects.lsn))
     }
 
@@ -149,13 +159,17 @@ impl Read for NamesQuery<'_, [&str; 1]> {
 impl Read for ListQuery<'_, [&str; 1]> {
     type Result = List;
 
+    fn learn(list: &List, log: &ShardLog) {
+        list.shards.iter().for_each(|shard| log.learn_size(shard));
+    }
+
     fn is_within(&self, selection: &Selection) -> bool {
         self.names.is_within(selection)
     }
 
-    fn local(self, output: Self::Output, _: Option<Bounds>, selection: &Selection) -> Found<List> {
+    fn local(self, output: Self::Output, _: Option<Bounds>, _: &Selection) -> Found<List> {
         let (shards, more, reflects) = output;
-        let has_all = shards.iter().all(|shard| is_complete(shard, selection));
+        let has_all = shards.iter().all(is_complete);
         has_all.then(|| (List::new(shards, more, reflects), reflects.lsn))
     }
 

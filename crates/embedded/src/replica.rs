@@ -23,7 +23,8 @@ pub struct Replica(ProcessLocal<Session>);
 impl Replica {
     /// Connects, copies the selected shards from the RW, and returns once the replica is current.
     ///
-    /// It fails after [`Options::deadline`] without progress, so a large copy may take longer.
+    /// It fails after [`Options::deadline`] without progress, so a large copy may take longer. With
+    /// [`background`](ReplicaOptions::background), it returns at once.
     pub async fn open(options: Options, replica: ReplicaOptions) -> Result<Replica, OpenError> {
         Replica::open_on(None, options, replica).await
     }

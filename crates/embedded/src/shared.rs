@@ -9,6 +9,7 @@ use headwater_protocol::status::ReadLeaseState;
 use headwater_replica::{ReplicaState, Upstream};
 use headwater_stats::Counts;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::{OpenError, ReplicaOptions, ReplicaStatus};
 
@@ -34,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) rw: Mutex<String>,
     /// Why the follower is not attached.
     pub(crate) failure: Mutex<Option<OpenError>>,
+    /// With `offline_reads`: whether no node responded to the last status request.
+    pub(crate) is_offline: watch::Sender<bool>,
     pub(crate) is_stopped: AtomicBool,
 }
 
@@ -52,6 +55,7 @@ impl Shared {
             latest_epoch,
             rw,
             failure,
+            is_offline: watch::Sender::default(),
             is_stopped,
         })
     }

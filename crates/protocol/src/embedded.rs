@@ -64,12 +64,15 @@ pub struct Selection {
     prefixes: Vec<String>,
     /// How many of each shard's newest entries it keeps; `None` for all.
     pub newest: Option<NonZero<u64>>,
+    /// Whether the copy should have each shard's lowest seqno and size. An older RW ignores it.
+    #[serde(default)]
+    pub with_bounds: bool,
 }
 
 impl Selection {
     /// Selects the shards with any of `prefixes`.
     pub fn new(prefixes: Vec<String>, newest: Option<NonZero<u64>>) -> Selection {
-        Selection { prefixes: disjoint(prefixes), newest }
+        Selection { prefixes: disjoint(prefixes), newest, with_bounds: false }
     }
 
     /// The prefixes. No shard has two of them.

@@ -1,7 +1,7 @@
 //! Keeps only a selection of the state.
 //!
 //! Invariant: a selected shard equals the RW's, unless it has `newest` entries or more. It may then lack older ones.
-//! A truncate that leaves fewer has passed them all, so no shard needs a mark.
+//! Its bounds and size are still the RW's, unless that size is [unknown](headwater_shard_log::Cold::UNKNOWN_BYTES).
 
 use headwater_protocol::embedded::Selection;
 use headwater_protocol::{Seqno, ShardName};
@@ -27,25 +27,19 @@ pub(crate) fn apply_selected(
                 return Ok(());
             }
             let shard = shard.clone();
-            apply(record).and_then(|()| trim(selection, log, shard))
+            apply(record).map(|()| trim(selection, log, &shard))
         }
         AnyRecord::Commit(steps) => {
             steps.retain(|step| selection.includes(step.shard.as_str()));
             let shards: Vec<ShardName> = steps.iter().map(|step| step.shard.clone()).collect();
-            apply(record)?;
-            shards.into_iter().try_for_each(|shard| trim(selection, log, shard))
+            apply(record).map(|()| shards.iter().for_each(|shard| trim(selection, log, shard)))
         }
         _ => apply(record),
     }
 }
 
-fn trim(selection: &Selection, log: &ShardLog, shard: ShardName) -> Result<(), Violation> {
-    if let Some(newest) = selection.newest
-        && let Some(bounds) = log.bounds(shard.as_str())
-        && let Ok(cut) = Seqno::new(bounds.head.get().saturating_sub(newest.get() - 1))
-        && cut > bounds.lo
-    {
-        log.apply(Change::Truncate { shard, cut }, bounds.lsn)?;
+fn trim(selection: &Selection, log: &ShardLog, shard: &ShardName) {
+    if let Some(newest) = selection.newest {
+        log.keep_newest(shard, newest.get());
     }
-    Ok(())
 }

@@ -15,6 +15,7 @@ const COLD_BYTES: u64 = 96;
 ///
 /// - `seqnos` is not empty, and ends at the shard's first resident entry, or after the head of an idle one.
 /// - `marks` holds the LSNs of some seqnos, ascending. Only the first is at or below `seqnos.start`.
+/// - Without marks, it stands for entries that an embedded replica has [dropped](Cold::dropped).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cold {
     seqnos: Range<u64>,
@@ -29,6 +30,16 @@ pub struct Cold {
 impl Cold {
     /// The longest encoding.
     pub const WORDS_MAX: usize = 4 + 2 * MARKS_MAX;
+
+    /// The size of dropped entries, and of their shard, after a truncate has removed some of them.
+    pub const UNKNOWN_BYTES: u64 = u64::MAX;
+
+    /// Entries that only the nodes have. `None` if there are none.
+    pub(crate) fn dropped(seqnos: Range<u64>, data_bytes: u64) -> Option<Cold> {
+        let cold =
+            Cold { seqnos, data_bytes, is_exact: true, last_lsn: Lsn::ZERO, marks: Vec::new(), first_ms: 0 };
+        (!cold.seqnos.is_empty()).then_some(cold)
+    }
 
     /// The state before the entry `seqno` is [added](Cold::extend).
     pub(crate) fn starting_at(seqno: u64, lsn: Lsn) -> Cold {
@@ -215,6 +226,10 @@ impl Cold {
         }
         self.seqnos = self.seqnos.start.max(kept.start)..self.seqnos.end.min(kept.end);
         self.is_exact &= self.len() == before;
+        if self.marks.is_empty() {
+            self.data_bytes = if self.is_exact { self.data_bytes } else { Cold::UNKNOWN_BYTES };
+            return;
+        }
         self.marks.retain(|(seqno, _)| *seqno < kept.end);
         self.marks.drain(..self.marks.partition_point(|(seqno, _)| *seqno <= self.seqnos.start) - 1);
     }

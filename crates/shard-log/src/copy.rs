@@ -14,6 +14,7 @@
 //! | 2 | The shard of the preceding entries, lost or not; without any, a tombstone | name, head, LSN |
 //! | 3 | The end | consistency point |
 //! | 4 | The next shard's remaining entries, which a corrupt or missing layer cuts off (H7) | the words of a [`Cold`], as data |
+//! | 5 | The next shard's bounds, if the selection requests them | lowest seqno, size or [`Cold::UNKNOWN_BYTES`] |
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -30,6 +31,7 @@ const ENTRY: u64 = 1;
 const SHARD: u64 = 2;
 const END: u64 = 3;
 const LOST: u64 = 4;
+const BOUNDS: u64 = 5;
 
 /// The names or entries that are read under one lock.
 const SLICE: usize = 256;
@@ -43,13 +45,12 @@ pub fn write(
     out: &mut impl Write,
     consistency_point: impl FnOnce() -> Lsn,
 ) -> io::Result<()> {
-    let newest = selection.newest.map_or(u64::MAX, NonZero::get);
     for prefix in selection.prefixes() {
         let mut after: Option<ShardName> = None;
         loop {
             let (mut names, more) = log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE as u32);
             for name in &names {
-                let Some((head, lsn)) = write_entries(log, name, newest, out)? else { continue };
+                let Some((head, lsn)) = write_entries(log, name, selection, out)? else { continue };
                 write_bytes(out, SHARD, name.as_str().as_bytes())?;
                 write_numbers(out, [head.get(), lsn.get()])?;
             }
@@ -68,23 +69,29 @@ pub fn write_tombstone(name: &str, lsn: Lsn, out: &mut impl Write) -> io::Result
     write_numbers(out, [0, lsn.get()])
 }
 
-/// Writes up to `newest` entries, and returns the head and LSN of the shard or its tombstone, unless that has expired.
+/// Writes the selected entries, and returns the head and LSN of the shard or its tombstone, unless that has expired.
 ///
 /// Entries never change, so later slices extend the first. Entries that are removed
 /// meanwhile are left out: replay removes them before the consistency point.
 fn write_entries(
     log: &ShardLog,
     name: &ShardName,
-    newest: u64,
+    selection: &Selection,
     out: &mut impl Write,
 ) -> io::Result<Option<(Seqno, Lsn)>> {
+    let newest = selection.newest.map_or(u64::MAX, NonZero::get);
     let first = |shard: &Shard| {
         let (bounds, cold) = (shard.bounds(), shard.cold().filter(|_| shard.is_idle()));
         let wanted = (bounds.head.get() + 1).saturating_sub(newest)..u64::MAX;
         let idle = cold.map(|cold| ColdRead::new(name, cold, wanted, true, SLICE_BYTES as u64));
-        (bounds, shard.data_bytes(), slice(shard.entries_from(Seqno::ZERO), 0, newest), idle)
+        (
+            bounds,
+            (shard.data_bytes(), shard.exact_bytes()),
+            slice(shard.entries_from(Seqno::ZERO), 0, newest),
+            idle,
+        )
     };
-    let (bounds, mut bytes_left, mut entries) = loop {
+    let (bounds, (mut bytes_left, exact_bytes), mut entries) = loop {
         if let Some((bounds, bytes, resident, idle)) = log.read(name.as_str(), first) {
             let Some(read) = idle else { break (bounds, bytes, resident) };
             match read_cold(log, &read) {
@@ -100,6 +107,9 @@ fn write_entries(
             return Ok(state.map(|tombstone| (tombstone.head, tombstone.lsn)));
         }
     };
+    if selection.with_bounds {
+        write_numbers(out, [BOUNDS, bounds.lo.get(), exact_bytes])?;
+    }
     let mut written = 0;
     while !entries.is_empty() {
         written += entries.len() as u64;
@@ -159,7 +169,7 @@ fn slice(all: Entries<'_>, skipped: u64, limit: u64) -> Vec<Bytes> {
     entries
 }
 
-fn write_numbers(out: &mut impl Write, numbers: [u64; 2]) -> io::Result<()> {
+fn write_numbers<const N: usize>(out: &mut impl Write, numbers: [u64; N]) -> io::Result<()> {
     out.write_all(numbers.map(u64::to_le_bytes).as_flattened())
 }
 
@@ -173,6 +183,16 @@ fn write_bytes(out: &mut impl Write, tag: u64, bytes: &[u8]) -> io::Result<()> {
 ///
 /// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
 pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn)> {
+    read_newest(input, memory_max, None).map(|(log, consistency_point, _)| (log, consistency_point))
+}
+
+/// Like [`read`], for a selection with this `newest`. It also returns the number of entries that the source could not read.
+pub fn read_newest(
+    input: &mut impl Read,
+    memory_max: u64,
+    newest: Option<NonZero<u64>>,
+) -> io::Result<(ShardLog, Lsn, u64)> {
+    let (mut bounds, mut unreadable) = (None, 0u64);
     let (log, mut entries, mut entry_memory) = (ShardLog::for_threads(), VecDeque::new(), 0);
     let mut lost: Option<Vec<u64>> = None;
     while log.memory_bytes() + entry_memory <= memory_max {
@@ -186,6 +206,7 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                 let bytes = read_bytes(input, Cold::WORDS_MAX * 8)?;
                 lost = Some(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect());
             }
+            BOUNDS => bounds = Some((Seqno::new(read_number(input)?).map_err(invalid)?, read_number(input)?)),
             SHARD => {
                 let name =
                     ShardName::from_bytes(&read_bytes(input, SHARD_NAME_BYTES_MAX)?).map_err(invalid)?;
@@ -196,11 +217,21 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
                     let cold =
                         lost.take().map(|words| Cold::from_words(&words, lo).ok_or("invalid lost entries"));
                     let shard = Shard::of(lo, lsn, std::mem::take(&mut entries), VecDeque::new());
-                    log.install_shard(name, shard.with_cold(cold.transpose().map_err(invalid)?));
+                    let mut shard = shard.with_cold(cold.transpose().map_err(invalid)?);
+                    unreadable = unreadable.saturating_add(shard.cold().map_or(0, Cold::len));
+                    // An older RW sends no bounds.
+                    let may_have_more = newest.is_some_and(|newest| older as u64 + 1 >= newest.get());
+                    if let Some((lo, bytes)) =
+                        bounds.take().or(may_have_more.then_some((Seqno::ZERO, Cold::UNKNOWN_BYTES)))
+                    {
+                        shard.set_dropped(lo, bytes);
+                    }
+                    log.install_shard(name, shard);
                     entry_memory = 0;
                 } else if let Some(words) = lost.take() {
                     let cold = head.next().and_then(|end| Cold::from_words(&words, end));
                     let cold = cold.ok_or_else(|| invalid("invalid lost entries"))?;
+                    unreadable = unreadable.saturating_add(cold.len());
                     log.install_shard(name, Shard::idle(lsn, cold, PackedMeta::NONE));
                 } else {
                     log.install_tombstone(name, head, lsn);
@@ -209,7 +240,7 @@ pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn
             END if entries.is_empty() && lost.is_none() => {
                 let consistency_point = Lsn::new(read_number(input)?);
                 log.assume_expiry(consistency_point);
-                return Ok((log, consistency_point));
+                return Ok((log, consistency_point, unreadable));
             }
             tag => return Err(invalid(format_args!("unexpected tag {tag}"))),
         }

@@ -1,5 +1,6 @@
 //! Embedded replicas, rules M1 to M4 of `docs/embedded.md`. This file has the shared helpers.
 
+mod availability;
 mod differential;
 mod guest;
 mod isolation;

@@ -76,3 +76,21 @@ fn a_copy_has_only_the_selection_and_fails_if_it_is_cut_short_or_too_large() {
     assert_eq!(failure(&bytes[..bytes.len() - 16], u64::MAX), Some(ErrorKind::UnexpectedEof));
     assert_eq!(failure(&[9; 16], u64::MAX), Some(ErrorKind::InvalidData));
 }
+
+#[test]
+fn a_size_that_an_older_rw_does_not_send_is_unknown_until_it_is_learned() {
+    let (source, name) = (ShardLog::new(), ShardName::new("s").unwrap());
+    let state = |log: &ShardLog| log.snapshot().info(&name, |_| true).unwrap();
+    let [_, earlier, last] = [5, 6, 7].map(|number| {
+        let (shard, seqno) = (name.clone(), Seqno::new(number).unwrap());
+        source.apply(crate::Change::Append { shard, seqno, data: "data".into() }, Lsn::new(number)).unwrap();
+        state(&source)
+    });
+    let (selection, mut bytes) = (Selection::new(vec![String::new()], NonZero::new(1)), Vec::new());
+    write(&source, &selection, &mut bytes, || last.lsn).unwrap();
+    let (copy, ..) = read_newest(&mut &bytes[..], u64::MAX, selection.newest).unwrap();
+    copy.learn_size(&earlier);
+    assert_eq!(state(&copy).data_bytes, Cold::UNKNOWN_BYTES);
+    copy.learn_size(&last);
+    assert_eq!(state(&copy), last);
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_protocol::{Lsn, Seqno, ShardInfo, ShardName};
 
 use super::ShardLog;
 use crate::map::hash_of;
@@ -217,6 +217,28 @@ impl ShardLog {
     pub fn correct_size(&self, name: &ShardName, earlier: &Cold, data_bytes: u64) {
         self.change_shard(name, |shard| {
             self.change_cold(shard, |shard| shard.correct_size(earlier, data_bytes))
+        });
+    }
+
+    /// For an embedded replica: drops all but a shard's newest `count` entries, and keeps its bounds and size.
+    pub fn keep_newest(&self, name: &ShardName, count: u64) {
+        self.change_shard(name, |shard| {
+            let drop_older = |shard: &mut Shard| shard.keep_newest(count as usize);
+            let (entries, size) =
+                (shard.size().entries > count).then(|| self.change_cold(shard, drop_older))?;
+            self.uncount(size);
+            Some(entries)
+        });
+    }
+
+    /// Takes a size that is [unknown](Cold::UNKNOWN_BYTES) from a node's state of the shard, if that is at the same LSN.
+    pub fn learn_size(&self, known: &ShardInfo) {
+        self.change_shard(&known.name, |shard| {
+            if (shard.data_bytes(), shard.head(), shard.bounds().lsn)
+                == (Cold::UNKNOWN_BYTES, known.head, known.lsn)
+            {
+                self.change_cold(shard, |shard| shard.set_dropped(known.lo, known.data_bytes));
+            }
         });
     }
 

@@ -101,6 +101,34 @@ impl Shard {
         (entries, size)
     }
 
+    /// Like [`Shard::data_bytes`], but [`Cold::UNKNOWN_BYTES`] in place of an upper bound.
+    pub(crate) fn exact_bytes(&self) -> u64 {
+        if self.cold().is_none_or(Cold::is_exact) { self.data_bytes() } else { Cold::UNKNOWN_BYTES }
+    }
+
+    /// Takes out all but the newest `count` resident entries, and keeps its bounds and size.
+    pub(crate) fn keep_newest(&mut self, count: usize) -> (VecDeque<Bytes>, Size) {
+        let (lo, data_bytes, before) = (self.lo(), self.exact_bytes(), self.size());
+        let entries = self.older.remove(self.len().saturating_sub(count));
+        self.set_dropped(lo, data_bytes);
+        (entries, before.minus(self.size()))
+    }
+
+    /// Sets its lowest seqno and its size on the nodes, which have entries that it lacks. It must not be idle.
+    pub(crate) fn set_dropped(&mut self, lo: Seqno, data_bytes: u64) {
+        let resident = if data_bytes == Cold::UNKNOWN_BYTES { 0 } else { self.size().data_bytes };
+        match (
+            &mut self.cold,
+            Cold::dropped(
+                lo.get()..self.head.get() - self.older.len() as u64,
+                data_bytes.saturating_sub(resident),
+            ),
+        ) {
+            (Some(cold), Some(dropped)) => **cold = dropped,
+            (cold, dropped) => *cold = dropped.map(Box::new),
+        }
+    }
+
     /// Removes the evicted entries below `cut`, and returns their number.
     pub(crate) fn truncate_cold(&mut self, cut: Seqno) -> u64 {
         let before = self.cold().map_or(0, Cold::len);

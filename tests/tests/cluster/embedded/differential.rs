@@ -72,11 +72,14 @@ async fn compare(replica: &Replica, keep: &ReplicaOptions, rw: &Client, rng: &mu
         }};
     }
     let is_kept = has(name.as_str());
-    let are_complete = names.iter().all(|name| has(name.as_str()) && oldest(name).is_none());
+    let are_complete = names.iter().all(|name| has(name.as_str()));
     let has_names = has(prefix) && prefix != long && after != long;
-    let has_list = |list: &headwater_client::List| {
-        has_names && list.shards.iter().all(|info| oldest(&info.name).is_none())
-    };
+    // This learns the sizes that truncates have made unknown.
+    let kept = Vec::from_iter(NAMES.into_iter().filter(|name| has(name)).map(shard));
+    assert_eq!(
+        replica.bounds(&kept, Strong).await.unwrap().shards,
+        rw.bounds(&kept, Strong).await.unwrap().shards
+    );
     let has_tail = oldest(name).is_none() || Some(limit.into()) < keep.newest;
     check!(head(name), [entry], |_| is_kept);
     check!(scan(name, from, limit), [entries, more], |_| is_kept && Some(from.get()) >= oldest(name));
@@ -84,8 +87,8 @@ async fn compare(replica: &Replica, keep: &ReplicaOptions, rw: &Client, rng: &mu
     check!(heads(names), [shards], |_| are_complete);
     check!(bounds(names), [shards], |_| are_complete);
     check!(shards(prefix, after, limit), [names, more], |_| has_names);
-    check!(list(prefix, after, limit), [shards, more], |list| has_list(list));
-    check!(list_with_deleted(prefix, after, limit), [shards, more], |list| has_list(list));
+    check!(list(prefix, after, limit), [shards, more], |_| has_names);
+    check!(list_with_deleted(prefix, after, limit), [shards, more], |_| has_names);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,7 +28,11 @@ async fn only_replicas_and_writers_of_all_shards_may_embed() {
     for identity in [reader, limited] {
         let error = open(identity, Choice::Auto).await.err().unwrap();
         assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
+        assert!(denied(Err::<(), _>(error.client_error().unwrap())));
     }
+    let wrong = Options { identity: files.trusting().user("app", "wrong"), ..options(&rw) };
+    let lazy = Replica::open_on(Some(headwater_client::Client::of(wrong.clone())), wrong, over(Choice::Auto));
+    assert_eq!(lazy.await.err().unwrap().client_error().unwrap().code(), "not-admitted");
 
     let mut ro = peer(&rw).await;
     (ro.identity, ro.hello.address) = (app, format!("127.0.0.1:{}", free_port()));
