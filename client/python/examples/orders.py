@@ -1,6 +1,7 @@
-"""Event-sourced orders, with a projection into SQLite that processes each event exactly once.
+"""Event-sourced orders, with two views: one keeps e-mail addresses unique, and one sums the revenue in SQLite.
 
 export HEADWATER_NODES=127.0.0.1:7600
+python orders.py register ann ann@example.com
 python orders.py place 17 ann 2500
 python orders.py pay 17
 python orders.py project revenue.db --follow
@@ -11,11 +12,53 @@ import json
 import os
 import sqlite3
 import sys
-from contextlib import closing
+import time
 
-from headwater import Client, ConflictError, HeadwaterError, UnknownOutcomeError
+from headwater import Batch, Change, Client, Commit, ConflictError, HeadwaterError, SQLiteState, UnknownOutcomeError
 
 PREFIX = "orders/"
+CUSTOMERS = "customers/"
+
+
+class Owners(dict[str, str]):
+    """The customer of each e-mail address. It is in memory, so it has no position, and each process builds it again."""
+
+    def apply(self, batch: Batch) -> None:
+        for change in batch.changes:
+            if change.kind == "append":
+                self[json.loads(change.data)["email"]] = change.shard.removeprefix(CUSTOMERS)
+
+    def position(self) -> None:
+        return None
+
+    def reset(self) -> None:
+        self.clear()
+
+
+class Revenue(SQLiteState):
+    """The sum of each customer's paid orders. It counts each event exactly once, also across restarts."""
+
+    schema = "CREATE TABLE revenue (customer TEXT PRIMARY KEY, cents INTEGER)"
+
+    def handle(self, db: sqlite3.Connection, change: Change) -> None:
+        if change.kind == "append" and (event := json.loads(change.data))["type"] == "paid":
+            add = "INSERT INTO revenue VALUES (:customer, :cents) ON CONFLICT DO UPDATE SET cents = cents + :cents"
+            db.execute(add, event)
+
+
+def register(client: Client, customer: str, email: str) -> None:
+    """Gives a customer an address that no other has. If a customer changes after the check, it checks again."""
+    event = json.dumps({"email": email}).encode()
+    with client.view(CUSTOMERS, Owners()) as view:
+        while True:
+            with (read := view.read()) as owners:
+                if email in owners:
+                    sys.exit(f"{email} already belongs to {owners[email]}")
+            try:
+                client.commit(Commit().if_prefix_unchanged(CUSTOMERS, read.lsn).append(CUSTOMERS + customer, event))
+                return
+            except ConflictError:
+                continue
 
 
 def place(client: Client, order: str, customer: str, cents: int) -> None:
@@ -43,30 +86,26 @@ def finish(client: Client, order: str, outcome: str) -> None:
 
 
 def project(client: Client, path: str, follow: bool) -> None:
-    """Sums the paid orders of each customer. The sums and the feed position change in one transaction."""
-    with closing(sqlite3.connect(path)) as db:
-        db.executescript("""
-            CREATE TABLE IF NOT EXISTS revenue (customer TEXT PRIMARY KEY, cents INTEGER);
-            CREATE TABLE IF NOT EXISTS feed AS SELECT NULL AS position;
-        """)
-        [(position,)] = db.execute("SELECT position FROM feed")
-        for batch in client.feed(PREFIX, after=position, follow=follow):
-            events = [json.loads(change.data) for change in batch.changes if change.kind == "append"]
-            with db:
-                moved = db.execute("UPDATE feed SET position = ? WHERE position IS ?", (batch.position, position))
-                if not moved.rowcount:
-                    sys.exit(f"another projection is writing to {path}")
-                db.executemany(
-                    "INSERT INTO revenue VALUES (:customer, :cents) ON CONFLICT DO UPDATE SET cents = cents + :cents",
-                    [event for event in events if event["type"] == "paid"],
-                )
-            position = batch.position
-            print(json.dumps(dict(db.execute("SELECT customer, cents FROM revenue"))), flush=True)
+    """Prints the revenue. A read is strong, so it includes every payment that has been acknowledged."""
+    with client.view(PREFIX, Revenue(path)) as view:
+        printed = None
+        while True:
+            with view.read() as db:
+                revenue = json.dumps(dict(db.execute("SELECT customer, cents FROM revenue")))
+            if revenue != printed:
+                print(printed := revenue, flush=True)
+            if not follow:
+                return
+            time.sleep(0.1)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Event-sourced orders on the cluster at HEADWATER_NODES")
     commands = parser.add_subparsers(required=True)
+    command = commands.add_parser("register")
+    command.set_defaults(run=register)
+    command.add_argument("customer")
+    command.add_argument("email")
     command = commands.add_parser("place")
     command.set_defaults(run=place)
     command.add_argument("order")

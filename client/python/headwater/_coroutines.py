@@ -30,5 +30,7 @@ def mark_methods() -> None:
         for name, member in members.items():
             if isinstance(member, ClassMethodDescriptorType):
                 setattr(owner, name, classmethod(_marked(member)))
-            elif isinstance(member, MethodDescriptorType) and name not in _PLAIN and not name.startswith(("with_", "_")):
+            elif (
+                isinstance(member, MethodDescriptorType) and name not in _PLAIN and not name.startswith(("with_", "_"))
+            ):
                 setattr(owner, name, _marked(member))

@@ -62,6 +62,11 @@ class Cluster:
         """The address of the current RW."""
         return self.nodes[self._rw]
 
+    @property
+    def pids(self) -> list[int]:
+        """The process id of each node."""
+        return [process.pid for process in self._processes]
+
     def cli(self, *arguments: str) -> str:
         """Runs the `headwater` command against the cluster, and returns its output."""
         return subprocess.check_output([program("headwater"), "--nodes", ",".join(self.nodes), *arguments], text=True)

@@ -77,3 +77,14 @@ def test_a_killed_projection_resumes(node, tmp_path):
         finally:
             stop.set()
     assert revenue(tmp_path / "db") == {"ann": sold.result()}
+
+
+def test_concurrent_registrations_keep_addresses_unique(node):
+    register = runpy.run_path(EXAMPLE)["register"]
+    with Client.connect(node, timeout=30) as client, ThreadPoolExecutor(8) as pool:
+        attempts = [pool.submit(register, client.session(), f"c{n}", f"{n // 8}@example.com") for n in range(80)]
+        refusals = [error for attempt in attempts if (error := attempt.exception())]
+        assert all("already belongs" in str(error) for error in refusals)
+        assert (len(refusals), len(client.names("customers/"))) == (70, 10)
+    run("register", "ann", "ann@example.com")
+    assert run("register", "bob", "ann@example.com", status=1) == "ann@example.com already belongs to ann"

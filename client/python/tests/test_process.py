@@ -154,8 +154,40 @@ def test_closed_clients_and_loops_leave_no_descriptors(script):
     assert output == "released\n"
 
 
-def test_the_guide_runs(own_cluster):
-    guide = (Path(__file__).parents[3] / "docs/python.md").read_text()
+def test_a_view_stays_with_its_process_and_works_under_gevent(script, tmp_path):
+    output = script(f"""
+        warnings.simplefilter("ignore")
+        class Rows(hw.SQLiteState):
+            schema = "CREATE TABLE t (data)"
+            def handle(self, db, change):
+                db.execute("INSERT INTO t VALUES (?)", [change.data])
+        def count():
+            client.append(shard, b"")
+            with view.read() as db:
+                return db.execute("SELECT count(*) FROM t").fetchone()[0]
+        for patches in (False, True):
+            if patches:
+                view.close()
+                import gevent.monkey
+                gevent.monkey.patch_all(ssl=False)
+            view = client.view(shard, Rows({str(tmp_path / "db")!r}))
+            count()
+            if (child := os.fork()) == 0:
+                try:
+                    count()
+                except hw.ClosedError:
+                    view.close()
+                    sys.exit()
+                sys.exit("the child has read its parent's view")
+            print(os.waitpid(child, 0)[1], count(), flush=True)
+    """)
+    assert output == "0 3\n0 6\n"
+
+
+@pytest.mark.parametrize("page", ["python.md", "views.md"])
+def test_the_guide_runs(own_cluster, page, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    guide = (Path(__file__).parents[3] / "docs" / page).read_text()
     source = "".join(re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE))
     expected = re.findall(r"print\(.*\)  # (.*)", source)
     assert expected

@@ -1,4 +1,4 @@
-//! Atomic commits, deletion, multi-shard reads, prefix watches, feeds and idempotent appends under faults.
+//! Atomic commits, deletion, multi-shard reads, prefix watches, feeds, views and idempotent appends under faults.
 //!
 //! The tests run the atomic workload and check its history. Each also waits until the workload has exercised what the
 //! test is about.
@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use headwater_client::Promotion;
+use headwater_embedded::{Choice, Replica};
 use headwater_harness::application::{Applications, until_local};
 use headwater_harness::history::atomic::Counts;
 use headwater_harness::load::atomic::audit;
@@ -16,6 +17,7 @@ use headwater_tests::promotion::promote;
 use headwater_tests::proxy::{Block, Mode, Proxy};
 use headwater_tests::snapshot::snapshot;
 
+use crate::embedded::{options, over};
 use crate::read_leases::add_holder;
 
 const PACE: Duration = Duration::from_millis(10);
@@ -24,6 +26,7 @@ async fn start_load(cluster: &Cluster, seed: u64) -> Load {
     let mut load = cluster.load(1);
     load.pace(PACE);
     load.atomic_clients(&cluster.nodes().collect::<Vec<_>>(), seed).await;
+    load.view_reader(&cluster.nodes().collect::<Vec<_>>(), seed, |_| None).await;
     load
 }
 
@@ -60,6 +63,7 @@ async fn finish(cluster: &Cluster, load: Load) -> Counts {
             counts.watched_entries,
             counts.entries_with_meta,
             counts.feed_changes,
+            counts.view_reads,
         ];
         writes.iter().all(|count| *count >= 5)
             && reads.iter().all(|count| *count >= 50)
@@ -238,4 +242,37 @@ async fn commits_stay_atomic_while_most_entries_are_evicted() {
     for node in cluster.nodes() {
         assert!(crate::cold::history(node).await.read_bytes > 0, "{}", node.name());
     }
+}
+
+/// V2 to V5. Without the WAL, each truncate hides changes from a view that is behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn views_with_local_barriers_are_never_stale_through_a_restart_and_a_failover() {
+    let flags = [
+        ("commit", "flushed 1"),
+        ("read-lease-duration", "2s"),
+        ("lease", "2s"),
+        ("embedded-read-leases", "on"),
+        crate::feed::STATE_ONLY,
+    ];
+    let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
+    let mut load = start_load(&cluster, 7).await;
+    load.pace(PACE / 4);
+    for (seed, transport) in [(1, Choice::Shm), (2, Choice::Tcp)] {
+        let mut keep = over(transport);
+        keep.read_lease = true;
+        let replica = Replica::open(options(&cluster.rw), keep).await.unwrap();
+        load.view_reader(&cluster.nodes().collect::<Vec<_>>(), seed, move |prefix| {
+            replica.local_barrier(prefix)
+        })
+        .await;
+    }
+    commits(&cluster, 100).await;
+    cluster.crash_rw().await;
+    commits(&cluster, 100).await;
+    cluster.rw.kill();
+    let next = promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
+    cluster.rw.start().await;
+    cluster.settled(next.epoch).await;
+    commits(&cluster, 100).await;
+    finish(&cluster, load).await;
 }

@@ -87,6 +87,7 @@ mod stop;
 mod support;
 mod threads;
 mod user_text;
+mod views;
 mod transfer;
 mod deployments;
 mod clients;

@@ -16,7 +16,7 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use crate::cold::{SHARDS, TINY, assert_entries, assert_serves, data, direct, fill, history};
 use crate::commits::support::{client, committed, name, seqno};
 
-const OFTEN: (&str, &str) = ("retention-every", "20ms");
+pub(crate) const OFTEN: (&str, &str) = ("retention-every", "20ms");
 
 fn policy(prefix: &str) -> RetentionPolicy {
     RetentionPolicy::new(prefix)

@@ -51,7 +51,7 @@ pub enum Rule {
     /// A commit fails only for the reason that it reports: a conflict names the first failing condition and
     /// its shard's head. The quota refuses only commits that add entries.
     Refusal,
-    /// `heads`, `list`, `head`, `scan` and `tail` return the state after exactly the commits up to their LSN:
+    /// `heads`, `list`, `head`, `scan`, `tail` and views return the state after exactly the commits up to their LSN:
     /// all of each, and nothing of a refused commit.
     Snapshot,
     /// A strong read on any node sees all of each commit that any client had seen a part of. An `eventual`
@@ -131,6 +131,8 @@ pub struct Counts {
     pub feed_gaps: u64,
     /// Feeds that were started from a stored position.
     pub feed_resumptions: u64,
+    /// Reads of views.
+    pub view_reads: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -179,6 +181,8 @@ pub(crate) enum End {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Seen {
     Heads(Vec<(ShardName, Option<ShardInfo>)>),
+    /// The live shards of [`MODELLED`] in a view: each one's head and, if the view knows it, number of entries.
+    View(Vec<(ShardName, Entry, Option<u64>)>),
     /// A page of the listing of [`MODELLED`].
     List {
         after: String,

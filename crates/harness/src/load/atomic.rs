@@ -11,6 +11,7 @@ mod ballast;
 mod consumer;
 mod plan;
 mod reader;
+mod viewer;
 mod watcher;
 mod writer;
 
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fastrand::Rng;
+use headwater_client::view_internal::Local;
 use headwater_client::{Client, ClientError, Options, ReadFrom};
 use headwater_protocol::ShardName;
 use tokio::sync::{RwLock, mpsc, watch};
@@ -108,6 +110,23 @@ impl Load {
                 Consumer::new(self.context("consumer", &mut rng), feed_clients.clone(), starts_over, pace);
             self.clients.spawn(consumer.run());
         }
+    }
+
+    /// Adds a client that reads the atomic workload's shards through views, each with its own `local` barrier.
+    pub async fn view_reader(
+        &mut self,
+        nodes: &[&Node],
+        seed: u64,
+        local: impl Fn(&str) -> Local + Send + Sync + 'static,
+    ) {
+        let context = self.context("viewer", &mut Rng::with_seed(seed));
+        let pace = ReadPace::new(self.pace, self.outage_slowdown, self.progress.clone());
+        self.clients.spawn(viewer::run(
+            context,
+            client(nodes, ReadFrom::Replicas).await,
+            Box::new(local),
+            pace,
+        ));
     }
 
     pub(super) fn atomic_readers(&mut self, nodes: &[&Node], with_meta: bool, rng: &mut Rng) {

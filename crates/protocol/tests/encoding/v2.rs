@@ -73,6 +73,10 @@ fn request() -> impl Strategy<Value = RequestFrame> {
     let request = request.boxed();
     let plain = prop_oneof![request.clone(), v1::request().prop_map(|frame| frame.request.into()).boxed()];
     let request = prop_oneof![3 => request, 1 => plain.prop_map(|plain| Request::WithMeta(Box::new(plain)))];
+    let view = (TEXT, option::of(feed::start().prop_map(Box::new)), consistency())
+        .prop_map(|(prefix, start, consistency)| Request::View { prefix, start, consistency });
+    let sync = consistency().prop_map(|consistency| Request::Sync { consistency });
+    let request = prop_oneof![20 => request, 2 => view, 1 => sync];
     (any::<u64>(), any::<u32>(), request)
         .prop_map(|(id, deadline_ms, request)| RequestFrame::new(id, deadline_ms, request))
 }
@@ -103,6 +107,7 @@ fn response() -> impl Strategy<Value = Response> {
             Response::WithMeta(Box::new(Response::Heads { shards, reflects }), metas)
         }),
         feed::response(),
+        (lsn(), any::<bool>()).prop_map(|(lsn, synced)| Response::Mark { lsn, synced }),
         (vec(policy(), 0..4), reflects())
             .prop_map(|(policies, reflects)| Response::Retention { policies, reflects }),
         (lsn(), vec(effect, 0..5))

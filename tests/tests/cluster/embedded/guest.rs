@@ -28,6 +28,7 @@ fn descriptors() -> Vec<String> {
 /// Asserts that a forked child gets errors, and drops its only handle there.
 #[allow(unsafe_code)]
 fn fork(replica: blocking::Replica) -> blocking::Replica {
+    let map = replica.head_map("").unwrap();
     let (parent, mut command) = (Arc::new(Mutex::new(Some(replica))), Command::new("true"));
     let child = parent.clone();
     let in_child = move || {
@@ -35,6 +36,8 @@ fn fork(replica: blocking::Replica) -> blocking::Replica {
         let errors = [replica.head(&shard("s"), Eventual).err(), replica.session().delete(&shard("s")).err()];
         let is_clear =
             errors.iter().all(|error| error.as_ref().is_some_and(|e| e.to_string().contains("fork")));
+        let is_clear =
+            is_clear && map.blocking_read(Eventual).is_err_and(|error| error.to_string().contains("fork"));
         if is_clear && replica.status().problem.is_some() { Ok(()) } else { Err(io::ErrorKind::Other.into()) }
     };
     // SAFETY: no other thread uses the mutex, and the C library keeps its allocator usable after a fork.

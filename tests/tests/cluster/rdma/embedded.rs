@@ -154,3 +154,12 @@ async fn direct_reads_are_linearizable_across_a_failover() {
         async || reader.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap().reflects.served;
     eventually("a direct read", async || (level().await == Served::Shard).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+async fn a_view_of_an_unchanged_prefix_needs_no_node() {
+    // An emulated device can take longer than the default of 100 µs.
+    let mut patient = verbs();
+    patient.busy_poll = Duration::from_millis(200);
+    crate::views::assert_needs_no_node(patient).await;
+}

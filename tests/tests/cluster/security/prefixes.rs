@@ -162,3 +162,27 @@ async fn t1_only_an_admin_of_a_prefix_changes_its_policies_and_only_its_users_li
     assert_eq!(ann.retention(Strong).await.unwrap().policies, visible);
     assert_eq!(bob.retention(Strong).await.unwrap().policies, visible[..4]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_needs_access_to_exactly_its_prefix() {
+    use headwater_client::{Consistency, Options, ViewError};
+
+    let files = Files::new();
+    let identity = files.trusting().user("ann", &files.add_user("ann", "reader", "flags/"));
+    let mut rw = files.rw();
+    rw.start().await;
+    let options = crate::embedded::options(&rw);
+    let reader = headwater_tests::cluster::connect(Options { identity, ..options.clone() }).await;
+    let map = reader.head_map("flags/").await.unwrap();
+    headwater_tests::cluster::connect(options).await.append(&shard("flags/a"), "on".into()).await.unwrap();
+    assert_eq!(map.read(Consistency::Strong).await.unwrap()["flags/a"].data, "on");
+    for prefix in ["", "flags", "other/"] {
+        let view = reader.open_view(prefix, crate::views::Entries::default()).await;
+        for error in [view.err(), reader.head_map(prefix).await.err()] {
+            assert!(
+                matches!(&error, Some(ViewError::Client(error)) if error.code() == "denied"),
+                "{error:?}"
+            );
+        }
+    }
+}

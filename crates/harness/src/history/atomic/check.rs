@@ -163,6 +163,16 @@ fn differs(model: &Model, seen: &Seen, lsn: Lsn) -> Option<String> {
             expected.iter_mut().zip(shards).for_each(|(state, seen)| accept_size(model, state, seen));
             return (!is_page(shards, *more, expected.iter().cloned())).then(|| format!("{expected:?}"));
         }
+        Seen::View(shards) => {
+            let expected = Vec::from_iter(model.list(MODELLED, lsn).filter(|state| !state.deleted));
+            let matches = expected.len() == shards.len()
+                && shards.iter().zip(&expected).all(|((name, head, count), state)| {
+                    *name == state.name
+                        && model.entries(name, state.head, lsn).next().as_ref() == Some(head)
+                        && count.is_none_or(|count| count == state.head.get() + 1 - state.lo.get())
+                });
+            return (!matches).then(|| format!("{expected:?}"));
+        }
         Seen::Head { shard, entry } => (shard, model.entries(shard, Seqno::ZERO, lsn).next_back() == *entry),
         Seen::Scan { shard, from, entries, more } => {
             (shard, is_page(entries, *more, model.entries(shard, *from, lsn)))
@@ -214,6 +224,7 @@ pub(super) fn count(calls: &[Arc<Call>]) -> Counts {
             What::Read { seen, reflects, .. } => {
                 match seen {
                     Seen::Heads(_) | Seen::List { .. } => counts.multi_shard_reads += 1,
+                    Seen::View(_) => counts.view_reads += 1,
                     _ => counts.single_shard_reads += 1,
                 }
                 counts.shard_level_reads += u64::from(reflects.served == Served::Shard);

@@ -86,6 +86,11 @@ impl Recorder {
                 let heads = shards.iter_mut().filter_map(|(_, state)| state.as_mut()?.head_data.as_mut());
                 heads.for_each(|data| *data = Bytes::copy_from_slice(data));
             }
+            Seen::View(shards) => {
+                shards
+                    .iter_mut()
+                    .for_each(|(shard, head, _)| recorded.share(shard, std::slice::from_mut(head)));
+            }
             Seen::List { .. } => {}
         }
         let follows = match consistency {

@@ -14,7 +14,7 @@ use super::faults::cut;
 use super::{Cluster, ETCD, NODES, PATIENCE, address, host};
 use crate::kernel;
 
-/// Lower seeds have no application. They cover the nodes alone, and the mutants rely on them.
+/// Lower seeds have no application and no views. They cover the nodes alone, and the mutants rely on them.
 pub(super) const FIRST_SEED: u64 = 100;
 const HOST: usize = ETCD + 1;
 /// The freezes that last for one write, before the one that lasts for the turn.
@@ -43,6 +43,7 @@ impl Cluster {
         if seed < FIRST_SEED {
             return Ok(());
         }
+        load.view_reader(&Vec::from_iter(&self.nodes), seed, |_| None).await;
         let (name, transport, read_lease) = LINKS[seed as usize % LINKS.len()];
         let mut keep = ReplicaOptions::default();
         (keep.name, keep.transport, keep.read_lease) = (name.into(), transport, read_lease);

@@ -1,0 +1,61 @@
+//! Maps with many, large and evicted heads.
+
+use std::cell::Cell;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_map_starts_from_many_large_and_evicted_heads() {
+    let cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
+    let (client, names) =
+        (on(&cluster.rw).await, Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}")))));
+    for (number, names) in names.chunks(5).enumerate() {
+        let data = |index| vec![number as u8; if index == 0 { 6000 } else { 900 }];
+        let commit = names
+            .iter()
+            .zip(0..)
+            .fold(Commit::new(), |commit, (name, index)| commit.append(name, data(index)));
+        committed(&client, commit).await;
+    }
+    client.delete(&names[0]).await.unwrap();
+    cluster.rw.until_report("it evicts heads", |report| report.history.as_ref().unwrap().entries > 0).await;
+    let map = client.head_map("v/").await.unwrap();
+    client.delete(&names[1]).await.unwrap();
+    let expected = client.heads(&names[2..], Strong).await.unwrap().shards.into_iter().flatten();
+    let map = map.read(Strong).await.unwrap();
+    assert!(
+        map.iter()
+            .map(|(name, head)| (name.clone(), Some(head.data.clone())))
+            .eq(expected.map(|shard| (shard.name, shard.head_data)))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn constant_truncates_starve_no_view_and_split_no_commit() {
+    let cluster = Cluster::start(&[STATE_ONLY, ("fsync", "off")], &["shm"]).await;
+    let (client, is_done) = (on(&cluster.ros[0]).await, Cell::new(false));
+    let replace = async |number| {
+        let commit =
+            [("v/large", 10_000), ("v/small", 1)].iter().fold(Commit::new(), |commit, (shard, bytes)| {
+                commit.append(&name(shard), vec![0; *bytes]).truncate(&name(shard), seqno(number))
+            });
+        committed(&client, commit).await
+    };
+    replace(0).await;
+    let writes = async {
+        for number in (1..).take_while(|_| !is_done.get()) {
+            replace(number).await;
+        }
+    };
+    tokio::join!(writes, async {
+        for _ in 0..20 {
+            let (view, map) = (Entries::skipping().open(&client).await, client.head_map("v/").await.unwrap());
+            for level in [Strong, Eventual].repeat(10) {
+                for pair in [list(&view, level).await, heads(&map, level).await] {
+                    assert!(pair.len() == 2 && pair[0].replace("large", "small") == pair[1], "{pair:?}");
+                }
+            }
+        }
+        is_done.set(true);
+    });
+}

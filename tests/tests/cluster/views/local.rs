@@ -1,0 +1,128 @@
+//! Strong reads that use an embedded replica in place of a sync.
+
+use headwater_client::view_internal;
+use headwater_embedded::{Choice, ReadLeaseState, Replica, ReplicaOptions, blocking};
+use headwater_harness::files::snapshot_all;
+
+use super::*;
+use crate::embedded::{over, start};
+
+/// Waits until a strong read completes without a round trip to its node.
+async fn until_local(view: &View<Entries>) {
+    eventually("a read is local", async || {
+        list(view, Strong).await;
+        is_local(view).await.then_some(())
+    })
+    .await;
+}
+
+async fn is_local(view: &View<Entries>) -> bool {
+    futures_util::poll!(Box::pin(tokio::task::unconstrained(view.read(Strong)))).is_ready()
+}
+
+/// Asserts that a view whose node is silent serves strong reads exactly until its prefix changes.
+pub(crate) async fn assert_needs_no_node(mut keep: ReplicaOptions) {
+    let (cluster, writer) = start(&[("embedded-read-leases", "on")]).await;
+    keep.prefixes = vec!["unrelated/".into()];
+    let replica = Replica::open(crate::embedded::options(&cluster.rw), keep).await.unwrap();
+    let is_ready = async || (replica.status().read_lease != ReadLeaseState::Waiting).then_some(());
+    eventually("it has its lease, if any", is_ready).await;
+    let (proxy, reader) = proxied(&cluster.rw).await;
+    let view =
+        view_internal::view(&reader, "v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
+    let (shard, other) = (name("v/a"), name("other"));
+    for (commit, expected) in [
+        (Commit::new().append(&shard, ""), &["v/a 0"][..]),
+        (Commit::new().append(&other, "").append(&shard, ""), &["v/a 0", "v/a 1"]),
+        (Commit::new().truncate(&shard, seqno(1)), &["v/a 1"]),
+        (Commit::new().delete(&shard), &[]),
+    ] {
+        until_local(&view).await;
+        proxy.set(Mode::Held);
+        let lsn = write(&writer, "other").await;
+        replica.head(&name("unrelated/"), AtLeast(lsn)).await.unwrap();
+        assert_eq!(view.read(AtLeast(lsn)).await.unwrap().lsn(), lsn);
+        list(&view, Strong).await;
+        committed(&writer, commit).await;
+        assert_waits(&view, Strong).await;
+        proxy.set(Mode::Open);
+        assert_eq!(list(&view, Strong).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn v4_an_unchanged_prefix_needs_no_node() {
+    let mut leased = over(Choice::Tcp);
+    leased.read_lease = true;
+    assert_needs_no_node(over(Choice::Shm)).await;
+    assert_needs_no_node(leased).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn v4_a_replica_that_lacks_a_write_serves_no_read() {
+    let (cluster, writer) = start(&[]).await;
+    let replica = Replica::open(options(cluster.rw.address()), over(Choice::Shm)).await.unwrap();
+    let (proxy, reader) = proxied(&cluster.rw).await;
+    let view =
+        view_internal::view(&reader, "v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
+    until_local(&view).await;
+    let shippers = crate::threads::named(cluster.rw.pid(), &["ship-embedded"]);
+    let Some(_stalled) = crate::threads::Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {
+        return;
+    };
+    proxy.set(Mode::Held);
+    write(&writer, "v/a").await;
+    assert_waits(&view, Strong).await;
+    proxy.set(Mode::Open);
+    assert_eq!(list(&view, Strong).await, ["v/a 0"]);
+}
+
+/// The view's LSN is above those of the new history.
+#[tokio::test(flavor = "multi_thread")]
+async fn v5_a_new_link_does_not_confirm_a_view_from_before_a_rollback() {
+    let mut cluster = Cluster::start(&[], &[]).await;
+    let backup = tempfile::tempdir().unwrap();
+    cluster.rw.kill();
+    snapshot_all(&cluster.rw.data_dir(), backup.path()).unwrap();
+    cluster.rw.start().await;
+    let replica = Replica::open(options(cluster.rw.address()), over(Choice::Shm)).await.unwrap();
+    let (client, barrier) = (on(&cluster.rw).await, replica.local_barrier("v/").unwrap());
+    let view = replica.open_view("v/", Entries::default()).await.unwrap();
+    let lost = write(&client, "v/lost").await;
+    until_local(&view).await;
+    let old = eventually("the link tracks the prefix", async || barrier.track()).await;
+
+    cluster.rw.kill();
+    std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    snapshot_all(backup.path(), &cluster.rw.data_dir()).unwrap();
+    cluster.rw.start().await;
+    let confirms = async || barrier.unchanged(barrier.track().filter(|link| *link != old)?, lost);
+    eventually("the LSNs alone would confirm the view", confirms).await;
+    assert_eq!(barrier.unchanged(old, lost), None);
+    assert_eq!(list(&view, Strong).await, [""; 0]);
+    until_local(&view).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn threads_share_the_views_of_a_blocking_replica() {
+    let (cluster, _) = start(&[]).await;
+    tokio::task::block_in_place(|| {
+        let replica = blocking::Replica::open(options(cluster.rw.address()), over(Choice::Shm)).unwrap();
+        let (view, map) =
+            (replica.open_view("v/", Entries::default()).unwrap(), replica.head_map("v/").unwrap());
+        let run = |shard: &str| {
+            for _ in 0..50 {
+                let (seqno, _) = replica.session().append(&name(shard), "".into()).unwrap();
+                assert!(view.blocking_read(Strong).unwrap().list().contains(&format!("{shard} {seqno}")));
+                assert_eq!(map.blocking_read(Strong).unwrap()[shard].seqno, seqno);
+            }
+        };
+        std::thread::scope(|threads| {
+            drop(["v/a", "v/b", "v/c"].map(|shard| threads.spawn(move || run(shard))))
+        });
+        replica.session().delete(&name("v/a")).unwrap();
+        drop(replica);
+        assert_eq!(view.blocking_read(Strong).unwrap().list().len(), 100);
+        view.blocking_close();
+    });
+}
