@@ -50,7 +50,7 @@ pub trait ViewState: Send + Sync + 'static {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ViewError {
-    /// The read missed its deadline. A later one may succeed; the other errors are final.
+    /// The read missed its deadline. A later one may succeed.
     #[error("the view cannot meet the requested consistency level in time: {0}")]
     Behind(String),
     /// Entries are missing, and the state does not [skip gaps](ViewState::skips_gaps).

@@ -137,7 +137,7 @@ def open_maps(nodes: list[str], ready: Connection) -> None:
     """Gives each map its own client, as in a fleet. Their memory includes those clients."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     before, data, maps, sizes = resident_bytes(), sum(len(key) + len(DATA) for key in KEYS), [], []
-    while len(maps) < MAPS:
+    for _ in range(MAPS):
         maps.append(Client.connect(nodes).head_map(PREFIX))
         assert maps[-1].get(KEYS[-1])
         sizes.append(((resident_bytes() - before) / len(maps) - data) / 2**20)

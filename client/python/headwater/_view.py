@@ -1,6 +1,7 @@
 """Views: consistent reads of state that the application derives from the feed."""
 
 import inspect
+import os
 import threading
 import weakref
 from contextlib import ExitStack, suppress
@@ -38,11 +39,23 @@ class _Applier(threading.Thread):
         super().__init__(name="headwater-view", daemon=True)
         self.raw, self.state, self.resources = raw, state, resources
         self.error: BaseException | None = None
+        self.owner = os.getpid()
 
     def run(self) -> None:
         with self.resources, suppress(ClosedError):
-            while True:
-                self.raw.finish_update(self._update(self.raw.next_update()))
+            try:
+                while True:
+                    self.raw.finish_update(self._update(self.raw.next_update()))
+            finally:
+                # The next view must not change the state during a read of this one.
+                self.raw.drain()
+        if os.getpid() != self.owner:
+            # Under gevent it survives a fork, but `threading` has forgotten it, and would fail at its end.
+            threading.Event().wait()
+
+    def wait(self) -> None:
+        if os.getpid() == self.owner:
+            self.join()
 
     def _update(self, batch: Batch | None) -> str | None:
         try:
@@ -133,9 +146,9 @@ class View(_BaseView, Generic[T]):
         return Read(self, consistency)
 
     def close(self) -> None:
-        """Stops the view, and waits for its last batch. Another view can then use the state."""
+        """Stops the view, and waits for its reads and its last batch. Another view can then use the state."""
         self._raw.close()
-        self._applier.join()
+        self._applier.wait()
 
     def __enter__(self) -> Self:
         return self
@@ -154,7 +167,7 @@ class AsyncView(_BaseView, Generic[T]):
         self._raw.close()
         import asyncio  # A blocking program need not load it.
 
-        await asyncio.to_thread(self._applier.join)
+        await asyncio.to_thread(self._applier.wait)
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,6 +1,7 @@
 //! The extension's half of `headwater/_view.py` and `headwater/_head_map.py`.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
@@ -61,6 +62,7 @@ async fn local_barrier(backend: &Backend, prefix: &str) -> Result<Local, Failure
 pub(crate) struct RawView {
     handle: Handle<()>,
     updates: Arc<Resource<Updates>>,
+    drained: Resource<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 struct Updates {
@@ -80,7 +82,8 @@ impl RawView {
         let (view, receiver) =
             view_internal::start(&backend.client, &prefix, (), position, skips_gaps, local)?;
         let updates = Arc::new(Resource::new(runner.process, Updates { receiver, current: None }));
-        Ok(RawView { handle: Handle::new(runner, view), updates })
+        let drained = Resource::new(runner.process, Box::pin(view_internal::drained(&view)) as _);
+        Ok(RawView { handle: Handle::new(runner, view), updates, drained })
     }
 }
 
@@ -112,6 +115,15 @@ impl RawView {
             Poll::Ready(Ok(batch.map(Item::Batch)))
         });
         Runner { is_async: false, ..self.handle.runner }.run(py, Kind::Stream, next)
+    }
+
+    /// Blocks until the reads of a stopped view have ended, or for the client's timeout.
+    fn drain<'py>(&self, py: Python<'py>) -> Object<'py> {
+        let drained = self.drained.take().ok_or_else(closed)?;
+        Runner { is_async: false, ..self.handle.runner }.run(py, Kind::Local, async {
+            drained.await;
+            Ok(())
+        })
     }
 
     /// Reports the result of that update.

@@ -104,7 +104,7 @@ def test_it_resumes_unless_its_schema_or_version_has_changed(client, prefix, pat
 
     assert [handled(), handled(), handled(version=2), handled(version=2)] == [1, 1, 3, 1]
     with pytest.raises(hw.ViewError, match="syntax"):
-        handled(schema="CREATE")
+        handled(schema="CREATE nonsense")
     assert [handled(version=2), handled(version=2, schema="CREATE TABLE t (shard, seqno)")] == [2, 7]
 
 
@@ -175,3 +175,11 @@ def test_eventual_reads_outlast_an_outage(tmp_path, path):
                 count(view)
             assert (count(view, consistency="eventual"), client.head("s", consistency="eventual").data) == (1, b"on")
         assert late.head("s").data == b"on"
+
+
+def test_close_waits_for_a_read(client, prefix, path):
+    view = client.view(prefix, Rows(path))
+    with ThreadPoolExecutor() as pool:
+        with view.read(), pytest.raises(TimeoutError):
+            (closed := pool.submit(view.close)).result(0.2)
+        closed.result()

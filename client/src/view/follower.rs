@@ -18,9 +18,9 @@ use super::internal::Local;
 use super::shared::{AnyState, Shared};
 use crate::watch::failover::{Failover, Resumable, applied};
 use crate::watch::subscription::{Received, Subscription};
-use crate::{Client, ClientError, Consistency};
+use crate::{Client, ClientError};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The time between surveys while an RO with a valid lease serves the view. Each survey costs the RW a status.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a view that has fallen back to the RW stays there before it tries the ROs again. It doubles each time.
@@ -29,7 +29,7 @@ const RW_STAY_MAX: Duration = Duration::from_secs(120);
 
 pub(super) enum Input {
     Changes(Changes),
-    Heads(Heads),
+    Heads,
 }
 
 /// A view's task. Dropping it stops the view.
@@ -89,6 +89,10 @@ impl Follower {
             if !error.is_node_failure() || !self.shared.status.lock().has_opened {
                 return self.fail(error.into());
             }
+            // A secret or a certificate can become valid again, so this does not stop the view.
+            if matches!(error, ClientError::NotAdmitted { .. }) {
+                self.shared.update(|status| status.refusal = Some(error));
+            }
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -102,21 +106,17 @@ impl Follower {
     async fn follow_stream(&mut self, failover: &mut Failover, address: &str) -> Result<(), ViewError> {
         let shared = &*self.shared;
         let (subscription, report) = failover.open(address).await?;
-        let (start, consistency) = match &mut self.input {
-            Input::Changes(changes) => (Some(changes.start(shared).await?.into()), Consistency::Eventual),
-            Input::Heads(heads) => {
-                *heads = Heads::default();
-                // The node's snapshot replaces the map, which may go back only if the cluster has.
-                let lags = applied(&report) < shared.status.lock().progress.changed_at();
-                (None, if lags { Consistency::Strong } else { Consistency::Eventual })
-            }
+        let start = match &mut self.input {
+            Input::Changes(changes) => Some(changes.start(shared).await?.into()),
+            Input::Heads => None,
         };
+        let consistency = shared.status.lock().progress.start_level(applied(&report), Instant::now());
         subscription.send_feed(Request::View { prefix: shared.prefix.clone(), start, consistency }).await?;
         shared.status.lock().sender = Some(subscription.sync_sender());
-        let (client, rw_stay, opened) = (&shared.client, &mut self.rw_stay, Instant::now());
+        let (rw_stay, opened) = (&mut self.rw_stay, Instant::now());
         let mut stream = Stream {
             subscription,
-            client,
+            shared,
             failover,
             address,
             opened,
@@ -126,7 +126,7 @@ impl Follower {
         };
         let result = match &mut self.input {
             Input::Changes(changes) => changes.follow(&mut stream, shared).await,
-            Input::Heads(heads) => heads.follow(&mut stream, shared).await,
+            Input::Heads => Heads::default().follow(&mut stream, shared).await,
         };
         let has_changes = stream.has_changes;
         if has_changes || shared.status.lock().progress.has_mark() {
@@ -164,7 +164,7 @@ pub(super) struct Stream<'a> {
     pub(super) subscription: Subscription,
     /// Whether it has advanced the view's position.
     pub(super) has_changes: bool,
-    client: &'a Client,
+    shared: &'a Shared,
     failover: &'a Failover,
     address: &'a str,
     opened: Instant,
@@ -199,14 +199,16 @@ impl Stream<'_> {
     }
 
     fn probed(&mut self, report: &NodeReport) -> Result<(), ClientError> {
+        let client = &self.shared.client;
         if report.upstream.as_ref().is_some_and(|upstream| upstream.lease_ms > 0) {
-            self.client.nodes().refresh_after(SURVEY_INTERVAL);
+            client.nodes().refresh_after(SURVEY_INTERVAL);
             return self.failover.check(self.address, report);
         }
         if report.role == Role::Rw
-            && self.client.prefers_replicas()
+            && client.prefers_replicas()
+            && self.shared.status.lock().progress.has_mark()
             && self.opened.elapsed() > *self.rw_stay
-            && self.client.readers().first().is_some_and(|first| first != self.address)
+            && client.readers().first().is_some_and(|first| first != self.address)
         {
             *self.rw_stay = RW_STAY_MAX.min(*self.rw_stay * 2);
             return Err(self.subscription.lost("the view moves from the RW to an RO".into()));

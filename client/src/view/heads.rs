@@ -16,6 +16,8 @@ use crate::{Bytes, ClientError, Consistency, Entry, Lsn, ShardInfo, ShardName};
 /// The limits of one request for heads that came without their data.
 const FETCH_SHARDS_MAX: usize = 256;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
+/// The request must fit the socket's buffer, or a sync could be written into it.
+const FETCH_NAME_BYTES_MAX: usize = 8 << 10;
 
 /// The newest entry of each shard under a prefix, by name. It has no deleted shards.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -99,12 +101,14 @@ impl Heads {
     }
 
     fn next_fetch(&mut self) -> Option<Vec<ShardName>> {
-        let (mut names, mut bytes) = (Vec::new(), 0u64);
+        let (mut names, mut bytes, mut name_bytes) = (Vec::new(), 0u64, 0);
         while !self.is_fetching
             && let Some(next) = self.unrequested.first_entry()
         {
             bytes = bytes.saturating_add(*next.get());
-            if names.len() == FETCH_SHARDS_MAX || (bytes > FETCH_BYTES_MAX && !names.is_empty()) {
+            name_bytes += next.key().as_str().len();
+            let is_full = names.len() == FETCH_SHARDS_MAX || name_bytes > FETCH_NAME_BYTES_MAX;
+            if is_full || (bytes > FETCH_BYTES_MAX && !names.is_empty()) {
                 break;
             }
             names.push(next.remove_entry().0);

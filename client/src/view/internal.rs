@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use headwater_protocol::text::Name;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
 
 use super::changes::Changes;
 pub use super::changes::Update;
 use super::follower::{Input, Running};
-use super::heads::Heads;
 use super::{HeadMap, View, ViewError, ViewState};
 use crate::{Client, ClientError, FeedPosition, FeedStart, Lsn};
 
@@ -44,8 +44,7 @@ pub async fn view<S: ViewState>(
 
 /// Like [`Client::head_map`].
 pub async fn head_map(client: &Client, prefix: &str, local: Local) -> Result<View<HeadMap>, ViewError> {
-    let input = Input::Heads(Heads::default());
-    let view = View::new(Running::start(client, prefix, Box::<HeadMap>::default(), input, local));
+    let view = View::new(Running::start(client, prefix, Box::<HeadMap>::default(), Input::Heads, local));
     opened(&view).await.map(|()| view)
 }
 
@@ -72,6 +71,13 @@ pub fn start<S: Send + Sync + 'static>(
 /// Waits until a view has caught up with a node, or has failed.
 pub async fn opened<S>(view: &View<S>) -> Result<(), ViewError> {
     view.running.shared.opened().await
+}
+
+/// A future that waits for the reads in progress, but not beyond the client's deadline. It keeps no view running.
+pub fn drained<S>(view: &View<S>) -> impl Future<Output = ()> + use<S> {
+    let shared = &view.running.shared;
+    let (state, limit) = (shared.state.clone(), shared.client.expiry() - Instant::now());
+    async move { drop(timeout(limit, state.write()).await) }
 }
 
 /// Stops a view without waiting.

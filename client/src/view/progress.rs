@@ -67,6 +67,9 @@ pub(super) struct Progress {
     is_built: bool,
     /// The state has every write that was acknowledged before this time.
     fresh_at: Option<Instant>,
+    /// The syncs that reads have needed since the last mark.
+    strong_wanted: Option<Instant>,
+    is_weak_wanted: bool,
     syncs: u64,
     stream: Stream,
 }
@@ -102,9 +105,22 @@ impl Progress {
         Some((self.stream.strong?.link?, self.clean?.1))
     }
 
-    /// A node that has not reached this LSN may have an earlier state.
-    pub(super) fn changed_at(&self) -> Lsn {
-        self.clean.map_or(Lsn::ZERO, |(first, _)| first)
+    /// Notes that a read waits for a sync at `level`, until `expiry` at most.
+    pub(super) fn want(&mut self, level: Consistency, expiry: Instant) {
+        if level == Consistency::Strong {
+            self.strong_wanted = Some(expiry)
+        } else {
+            self.is_weak_wanted = true
+        }
+    }
+
+    /// The level at which to start a stream on a node that has applied the log up to `applied`.
+    pub(super) fn start_level(&self, applied: Lsn, now: Instant) -> Consistency {
+        // The view may go back only if the cluster has.
+        let lags = self.clean.is_some_and(|(_, last)| applied < last);
+        // Starting can be costly, and a failed sync would end the stream again.
+        let only_strong_reads_wait = self.strong_wanted > Some(now) && !self.is_weak_wanted;
+        if lags || only_strong_reads_wait { Consistency::Strong } else { Consistency::Eventual }
     }
 
     pub(super) fn has_mark(&self) -> bool {
@@ -131,6 +147,7 @@ impl Progress {
         let earlier = self.clean.filter(|_| self.stream.has_mark);
         self.clean = Some(earlier.map_or((lsn, lsn), |(first, last)| (first, last.max(lsn))));
         (self.is_built, self.stream.has_mark) = (true, true);
+        (self.strong_wanted, self.is_weak_wanted) = (None, false);
         if let Some(sync) = self.stream.in_flight.take_if(|_| synced) {
             self.stream.completed = sync.number;
             if sync.is_strong {

@@ -41,6 +41,8 @@ pub(super) struct Status {
     pub(super) has_opened: bool,
     /// When and why the last stream ended.
     pub(super) interruption: Option<(Instant, ClientError)>,
+    /// Why the nodes do not admit its user. Reads fail meanwhile.
+    pub(super) refusal: Option<ClientError>,
     /// Why the view has stopped.
     pub(super) failure: Option<ViewError>,
 }
@@ -48,7 +50,7 @@ pub(super) struct Status {
 impl Status {
     pub(super) fn mark(&mut self, lsn: Lsn, synced: bool) {
         self.progress.mark(lsn, synced);
-        self.has_opened = true;
+        (self.has_opened, self.refusal) = (true, None);
     }
 }
 
@@ -72,7 +74,11 @@ impl Shared {
 
     fn unless_failed<T>(&self, get: impl FnOnce(&Status) -> T) -> Result<T, ViewError> {
         let status = self.status.lock();
-        status.failure.clone().map_or_else(|| Ok(get(&status)), Err)
+        match (&status.failure, &status.refusal) {
+            (Some(failure), _) => Err(failure.clone()),
+            (None, Some(refusal)) => Err(refusal.clone().into()),
+            (None, None) => Ok(get(&status)),
+        }
     }
 
     pub(super) async fn opened(&self) -> Result<(), ViewError> {
@@ -134,6 +140,7 @@ impl Shared {
         }
         let link = self.local.as_ref().and_then(|local| local.track());
         let mut status = self.status.lock();
+        status.progress.want(level, self.client.expiry());
         if let Some(sender) = status.sender.clone()
             && status.progress.begin_sync(level, link, Instant::now())
         {

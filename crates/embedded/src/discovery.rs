@@ -32,6 +32,11 @@ pub(crate) fn start(client: Client, shared: Arc<Shared>) -> watch::Receiver<Vec<
     receiver
 }
 
+/// Whether a request failed because no node responded.
+pub(crate) fn is_silence(error: &ClientError) -> bool {
+    error.is_transient() && !matches!(error, ClientError::Refused(_))
+}
+
 async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String>>) {
     for tick in (1..=TICKS).cycle() {
         sleep(TICK).await;
@@ -42,8 +47,7 @@ async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String
             || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_)))
         {
             let reports = client.reports().await;
-            let are_silent =
-                reports.iter().all(|(_, report)| report.as_ref().is_err_and(ClientError::is_transient));
+            let are_silent = reports.iter().all(|(_, report)| report.as_ref().is_err_and(is_silence));
             shared.is_offline.send_replace(shared.options.offline_reads && are_silent);
             for report in
                 reports.iter().flat_map(|(_, report)| report).filter(|report| report.role == Role::Rw)

@@ -8,6 +8,7 @@ use headwater_protocol::{Consistency, Lsn, Served};
 use headwater_replica::{Arrival, Upstream};
 use tokio::time::timeout_at;
 
+use crate::discovery::is_silence;
 use crate::follower::Follower;
 use crate::reads::{Found, Read, Selected};
 use crate::shared::{LOCAL_READS, REMOTE_READS, Shared, check_current};
@@ -108,7 +109,7 @@ impl Session {
             result = remote => result,
         };
         match result {
-            Err(error) if error.is_transient() => self.last_state(read).await.ok_or(error),
+            Err(error) if is_silence(&error) => self.last_state(read).await.ok_or(error),
             result => result,
         }
     }

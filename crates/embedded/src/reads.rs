@@ -3,7 +3,7 @@
 use headwater_client::{Client, ClientError, Head, Heads, List, Scan, Shards};
 use headwater_protocol::embedded::Selection;
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX};
-use headwater_protocol::{Consistency, Lsn, Served, ShardInfo, ShardName};
+use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardInfo, ShardName};
 use headwater_replica::may_be_trimmed;
 use headwater_shard_log::query::{
     HeadQuery, HeadsQuery, ListQuery, NamesQuery, Range, RangeQuery, Scanned, Start,
@@ -94,12 +94,14 @@ impl Read for RangeQuery<'_> {
         // H7: evicted entries could not be copied.
         let Scanned { entries, more, reflects, .. } = output.ok()?;
         let may_lack_entries = bounds.is_some_and(|Bounds { lo, head, .. }| {
-            // After a copy from an older RW, `lo` can be too low, and `more` then wrong.
-            let first = match self.range.start {
-                Start::From(from) => (from < lo).then_some(lo),
-                _ => entries.first().map(|entry| entry.seqno),
+            let oldest = selection.newest.map_or(0, |newest| (head.get() + 1).saturating_sub(newest.get()));
+            let oldest = Seqno::new(oldest).map_or(lo, |oldest| oldest.max(lo));
+            let wants_older = match self.range.start {
+                Start::From(from) => from < oldest,
+                // After a copy from an older RW, `lo` can be too low, and `more` then wrong.
+                _ => entries.first().is_some_and(|first| first.seqno == oldest),
             };
-            first.is_some_and(|first| may_be_trimmed(selection, first, head))
+            wants_older && may_be_trimmed(selection, oldest, head)
         });
         (!may_lack_entries).then_some((Scan { entries, more, reflects }, reflects.lsn))
     }

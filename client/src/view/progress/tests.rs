@@ -92,3 +92,15 @@ fn a_bounded_read_counts_from_when_the_sync_was_sent() {
     };
     assert_eq!([decide(2, 1), decide(2, 3), decide(0, 0)], [Serve(lsn(10)), Sync(Strong), Sync(Strong)]);
 }
+
+#[test]
+fn a_stream_starts_without_the_rw_unless_its_node_lags_or_only_strong_reads_wait() {
+    let (mut progress, now) = (at(10), Instant::now());
+    let later = now + Duration::from_secs(1);
+    sync(&mut progress, Strong, 20);
+    assert_eq!([19, 20].map(|applied| progress.start_level(lsn(applied), now)), [Strong, Eventual]);
+    progress.want(Strong, later);
+    assert_eq!([now, later].map(|at| progress.start_level(lsn(20), at)), [Strong, Eventual]);
+    progress.want(Eventual, later);
+    assert_eq!(progress.start_level(lsn(20), now), Eventual);
+}

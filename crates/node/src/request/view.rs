@@ -32,16 +32,18 @@ pub(crate) struct Barrier {
 }
 
 impl Barrier {
-    /// Returns an LSN that the state has reached, and that meets the level.
-    async fn pass(self, source: &Arc<impl FeedSource>, account: &Account) -> Result<Lsn, Error> {
-        match source
-            .barrier(self.consistency, Origin::new(self.arrival, self.deadline, account))
-            .reply()
-            .await
-        {
-            Reply::Error(error) => Err(error),
-            reply => Ok(reply.lsn().unwrap_or_default()),
-        }
+    async fn pass(
+        self,
+        source: &Arc<impl FeedSource>,
+        log: &AsyncLog,
+        account: &Account,
+    ) -> Result<Passed, Error> {
+        let origin = Origin::new(self.arrival, self.deadline, account);
+        let lsn = match source.barrier(self.consistency, origin).reply().await {
+            Reply::Error(error) => return Err(error),
+            reply => reply.lsn().unwrap_or_default(),
+        };
+        Ok(Passed { lsn, changed: log.view(Whole).await.snapshot().lsn() })
     }
 }
 
@@ -91,18 +93,34 @@ impl ViewRequest {
         let ViewRequest { prefix, start, consistency, syncs: Some(syncs) } = self else {
             return failed(Error::InvalidArgument("this connection already has a view".into()));
         };
-        let (wakeup, account) = (Arc::new(Notify::new()), origin.account.clone());
-        let replies = {
-            let (source, log, wakeup) = (source.clone(), log.clone(), Some(wakeup.clone()));
-            let barrier = Barrier { consistency, arrival: origin.arrival, deadline: origin.deadline };
-            match start {
-                Some(start) => feed::open(source, log, prefix.into(), *start, consistency, origin, wakeup),
-                None => heads(source, log, prefix, barrier, account.clone(), wakeup),
-            }
+        let (Origin { arrival, deadline, .. }, account) = (origin, origin.account.clone());
+        let open = async move {
+            // The first mark completes this barrier, so that it has the node's LSN.
+            let sync = match (Barrier { consistency, arrival, deadline }).pass(&source, &log, &account).await
+            {
+                Ok(passed) => Some(passed),
+                Err(error) => return failed(error),
+            };
+            let wakeup = Arc::new(Notify::new());
+            let replies = {
+                let (source, log, prefix, wakeup) =
+                    (source.clone(), log.clone(), prefix.into(), Some(wakeup.clone()));
+                let origin = Origin::new(arrival, deadline, &account);
+                match start {
+                    Some(start) => {
+                        feed::open(source, log, prefix, *start, Consistency::Eventual, origin, wakeup)
+                    }
+                    None => {
+                        prefix_watch::open(log, prefix, false, move || source.position(), &account, wakeup)
+                            .flat_map(|reply| stream::iter(with_mark(reply)))
+                            .boxed()
+                    }
+                }
+            };
+            let marks = Box::new(Marks { source, log, account, replies, wakeup, syncs, sync, is_due: false });
+            stream::unfold(marks, |mut marks| async { Some((marks.next().await?, marks)) }).boxed()
         };
-        let marks =
-            Box::new(Marks { source, log, account, replies, wakeup, syncs, sync: None, is_due: true });
-        stream::unfold(marks, |mut marks| async { Some((marks.next().await?, marks)) }).boxed()
+        stream::once(Box::pin(open)).flatten().boxed()
     }
 }
 
@@ -110,33 +128,15 @@ fn failed(error: Error) -> BoxStream<'static, Reply> {
     stream::iter([error.into()]).boxed()
 }
 
-/// A prefix watch with a mark after each complete set of states.
-fn heads(
-    source: Arc<impl FeedSource>,
-    log: AsyncLog,
-    prefix: String,
-    barrier: Barrier,
-    account: Account,
-    wakeup: Wakeup,
-) -> BoxStream<'static, Reply> {
-    let open = async move {
-        match barrier.pass(&source, &account).await {
-            Ok(_) => {
-                prefix_watch::open(log, prefix.into(), false, move || source.position(), &account, wakeup)
-            }
-            Err(error) => failed(error),
-        }
-    };
-    let with_mark = |reply| match reply {
+/// A prefix watch's reply, and a mark if that completes a set of states.
+fn with_mark(reply: Reply) -> impl Iterator<Item = Reply> {
+    let (reply, mark) = match reply {
         Reply::Changed { ref shards, more, lsn } => {
-            [(!shards.is_empty()).then_some(reply), (!more).then_some(Reply::Mark { lsn, synced: false })]
+            ((!shards.is_empty()).then_some(reply), (!more).then_some(Reply::Mark { lsn, synced: false }))
         }
-        error => [Some(error), None],
+        error => (Some(error), None),
     };
-    stream::once(open)
-        .flatten()
-        .flat_map(move |reply| stream::iter(with_mark(reply).into_iter().flatten()))
-        .boxed()
+    reply.into_iter().chain(mark)
 }
 
 /// Passes on a stream, with only those of its marks that the client needs.
@@ -164,11 +164,10 @@ impl<S: FeedSource> Marks<S> {
             let reply = tokio::select! {
                 biased;
                 Some(barrier) = self.syncs.recv(), if self.sync.is_none() => {
-                    let lsn = match barrier.pass(&self.source, &self.account).await {
-                        Ok(lsn) => lsn,
+                    match barrier.pass(&self.source, &self.log, &self.account).await {
+                        Ok(passed) => self.sync = Some(passed),
                         Err(error) => return Some(error.into()),
-                    };
-                    self.sync = Some(Passed { lsn, changed: self.log.view(Whole).await.snapshot().lsn() });
+                    }
                     self.wakeup.notify_one();
                     continue;
                 }

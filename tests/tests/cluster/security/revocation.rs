@@ -87,3 +87,32 @@ async fn embedded_replicas_are_detached_until_their_user_may_replicate_again() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_fails_its_reads_while_its_user_lacks_access() {
+    let files = Files::new();
+    let users = [("narrowed", "a/"), ("removed", "b/")]
+        .map(|(user, prefix)| (files.trusting().user(user, &files.add_user(user, "reader", prefix)), prefix));
+    let (mut rw, mut maps) = (files.rw(), Vec::new());
+    rw.start().await;
+    for (identity, prefix) in users {
+        let client = connect(Options { identity, ..options(&rw) }).await;
+        maps.push(client.with_deadline(std::time::Duration::from_secs(2)).head_map(prefix).await.unwrap());
+    }
+    let failure = async |map: usize| maps[map].read(headwater_client::Consistency::Eventual).await.err();
+    edit(&files, r#""a/""#, r#""a/only/""#);
+    assert!(
+        eventually("the first map fails", async || failure(0).await).await.to_string().contains("denied")
+    );
+    rw.kill();
+    edit(&files, "removed", "renamed");
+    rw.start().await;
+    assert!(
+        eventually("the second map fails", async || failure(1).await)
+            .await
+            .to_string()
+            .contains("cannot connect")
+    );
+    edit(&files, "renamed", "removed");
+    eventually("it resumes", async || failure(1).await.is_none().then_some(())).await;
+}

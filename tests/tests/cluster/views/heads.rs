@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_map_starts_from_many_large_and_evicted_heads() {
-    let cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
+    let cluster = Cluster::start(&[("memory-quota", "2MiB")], &[]).await;
     let (client, names) =
         (on(&cluster.rw).await, Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}")))));
     for (number, names) in names.chunks(5).enumerate() {
