@@ -173,6 +173,11 @@ impl Nodes {
         readers
     }
 
+    /// Continues the round-robin at a random node. Otherwise all new clients would choose the same one.
+    pub(crate) fn shuffle_readers(&self) {
+        self.rotation.store(Uuid::new_v4().as_fields().0 as usize, Ordering::Relaxed);
+    }
+
     /// Treats `rw` as the RW until the next survey, without checking it.
     pub(crate) fn follow_hint(&self, rw: &str) {
         let mut topology = self.topology.lock();

@@ -10,8 +10,8 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
-    Service, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, LocalBarrier, Lookup, LookupQuery, Operation,
+    Origin, Reply, Service, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
@@ -21,6 +21,7 @@ use headwater_protocol::status::{
     UpstreamStatus,
 };
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
+use headwater_replica::PrefixBarrier;
 use headwater_security::Wire;
 use headwater_shard_log::feed::WalSource;
 use headwater_shard_log::{AsyncLog, ShardLog};
@@ -138,6 +139,15 @@ impl FeedSource for Ro {
 
     fn wal(&self) -> Option<Arc<dyn WalSource>> {
         self.state.recent.source()
+    }
+
+    fn local_barrier(&self, prefix: &str) -> Option<LocalBarrier> {
+        let (state, barrier) = (self.state.clone(), PrefixBarrier::new(prefix));
+        // V5 holds on any link, because a node closes its connections before it discards any of its log.
+        Some(Box::new(move |since| {
+            let received = barrier.unchanged(&state, barrier.track(&state)?, since)?;
+            Some(state.positions.consistent()?.min(received))
+        }))
     }
 
     fn update(&self, lineage: &mut Lineage) {

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from contextlib import ExitStack, suppress
 from importlib import import_module
 from typing import Any
+from weakref import WeakSet
 
 from ._errors import InvalidArgumentError, ViewError
 from ._types import Batch, Change
@@ -50,6 +51,7 @@ class SQLiteState(ABC):
         self.path = os.path.realpath(path)
         self.__position: str | None = None
         self.__reader = _Reader()
+        self.__snapshots: WeakSet[sqlite3.Connection] = WeakSet()
 
     @abstractmethod
     def handle(self, db: sqlite3.Connection, change: Change) -> None:
@@ -62,6 +64,10 @@ class SQLiteState(ABC):
         return self.__position
 
     def apply(self, batch: Batch) -> None:
+        # An idle reader's transaction would make SQLite's WAL grow without bound.
+        for reader in self.__snapshots:
+            reader.rollback()
+        self.__snapshots.clear()
         with self.__writer as db:
             db.execute("BEGIN IMMEDIATE")
             # V1: a commit in `handle` would store effects without their position.
@@ -119,6 +125,10 @@ class SQLiteState(ABC):
                 db.execute("PRAGMA query_only = ON")
                 if self.__stored_position(db) != self.__position:
                     raise ViewError(f"{self.path} was replaced while its view was open")
+            # It lasts until the next batch, so that queries need no file locks.
+            if not db.in_transaction:
+                db.execute("BEGIN")
+            self.__snapshots.add(db)
             reader.db, reader.position = db, self.__position
         return db
 

@@ -183,3 +183,11 @@ def test_close_waits_for_a_read(client, prefix, path):
         with view.read(), pytest.raises(TimeoutError):
             (closed := pool.submit(view.close)).result(0.2)
         closed.result()
+
+
+def test_an_idle_reader_does_not_block_sqlites_checkpoints(client, prefix, path):
+    with client.view(prefix, Rows(path)) as view, closing(sqlite3.connect(path, timeout=0)) as db:
+        assert count(view) == 0
+        client.append(prefix, b"")
+        wait_until(lambda: db.execute("SELECT * FROM t").fetchall(), "the view has the entry")
+        wait_until(lambda: db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall() == [(0, 0, 0)], "the WAL is empty")

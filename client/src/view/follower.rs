@@ -85,6 +85,7 @@ impl Drop for Follower {
 
 impl Follower {
     async fn run(mut self) {
+        self.shared.client.nodes().shuffle_readers();
         while let Err(error) = Failover::run(self.shared.client.clone(), false, &mut self).await {
             if !error.is_node_failure() || !self.shared.status.lock().has_opened {
                 return self.fail(error.into());

@@ -19,7 +19,7 @@ impl Read {
         if let Consistency::AtLeast(lsn) = self.consistency { lsn } else { Lsn::ZERO }
     }
 
-    fn floor(&self) -> Lsn {
+    pub(super) fn floor(&self) -> Lsn {
         self.session.max(self.requested())
     }
 

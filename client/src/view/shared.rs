@@ -145,7 +145,7 @@ impl Shared {
             && status.progress.begin_sync(level, link, Instant::now())
         {
             drop(status);
-            sender.send(level, &self.runtime);
+            sender.send(level, read.floor().max(self.client.position()), &self.runtime);
         }
         Ok(decision)
     }

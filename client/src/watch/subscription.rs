@@ -67,9 +67,9 @@ pub(crate) struct SyncSender(Arc<Writer>);
 
 impl SyncSender {
     /// It ignores errors, because the subscription notices a lost connection.
-    pub(crate) fn send(self, consistency: Consistency, runtime: &Handle) {
-        let mut frame = BytesMut::with_capacity(32);
-        v2::RequestFrame::new(SYNC_ID, CALL_DEADLINE_MS, v2::Request::Sync { consistency })
+    pub(crate) fn send(self, consistency: Consistency, floor: Lsn, runtime: &Handle) {
+        let mut frame = BytesMut::with_capacity(64);
+        v2::RequestFrame::new(SYNC_ID, CALL_DEADLINE_MS, v2::Request::Sync { consistency, floor })
             .encode(&mut frame);
         let written = self.0.write_now(&frame).unwrap_or(0);
         if written < frame.len() {

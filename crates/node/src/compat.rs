@@ -90,7 +90,7 @@ impl Current {
             Message::Operation(operation) => {
                 self.call(operation, Origin::new(arrival, deadline, &Account::unbounded())).await
             }
-            Message::Unwatch(_) | Message::View(_) | Message::Sync(_) | Message::Unsupported => {
+            Message::Unwatch(_) | Message::View(_) | Message::Sync(..) | Message::Unsupported => {
                 Handled::unsupported().reply().await
             }
         })

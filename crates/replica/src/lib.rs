@@ -45,5 +45,5 @@ pub use read::strong::Arrival;
 pub use seeds::SeedAddresses;
 pub use state::ReplicaState;
 pub use stream::{LinkEnd, LogStream, TransportProber};
-pub use tracking::TrackedPrefix;
+pub use tracking::PrefixBarrier;
 pub use upstream::Upstream;

@@ -106,11 +106,11 @@ impl ApplyPipeline {
     }
 
     /// Starts to track a prefix, unless a step is in progress. That could take long.
-    pub fn try_track(&self, prefix: &str, positions: &Positions) -> Option<Arc<TrackedPrefix>> {
+    pub(crate) fn try_track(&self, prefix: &str, positions: &Positions) -> Option<Arc<TrackedPrefix>> {
         let applier = &mut self.inner.try_lock()?.applier;
         // Until its first step, the published LSN can include records that the previous link has dropped.
         let received = applier.received().max(Lsn::new(positions.received.load(Ordering::Relaxed)));
-        Some(applier.tracking.add(prefix, received))
+        applier.tracking.add(prefix, received)
     }
 
     /// A read waits for the log. If the RW ships it at intervals, the follower asks for it now (M2).

@@ -6,7 +6,7 @@ use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::request::Request;
 use headwater_protocol::request_id::Attempt;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Entry, Error, Malformed, PackedMeta, ShardInfo, v2};
+use headwater_protocol::{Consistency, Entry, Error, Lsn, Malformed, PackedMeta, ShardInfo, v2};
 
 use crate::reserved::policies::PolicyChange;
 use crate::{Operation, Read, Reply, ViewRequest, Write};
@@ -18,7 +18,7 @@ pub(crate) enum Message {
     Unwatch(u64),
     /// Starts a view, once the session has connected it to its syncs.
     View(Box<ViewRequest>),
-    Sync(Consistency),
+    Sync(Consistency, Lsn),
     /// A request that the protocol has, but this node does not.
     Unsupported,
 }
@@ -83,7 +83,7 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::View { prefix, start, consistency } => {
             return Message::View(Box::new(ViewRequest { prefix, start, consistency, syncs: None }));
         }
-        v2::Request::Sync { consistency } => return Message::Sync(consistency),
+        v2::Request::Sync { consistency, floor } => return Message::Sync(consistency, floor),
         v2::Request::SetRetention { policy, mode } => {
             Operation::Write(Write::Retention(PolicyChange::set(*policy).into()), mode)
         }

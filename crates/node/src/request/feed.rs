@@ -18,7 +18,7 @@ use crate::memory::feed_pool::{Share, Tier};
 use crate::memory::{Account, BufferCharge};
 use crate::request::prefix_watch::{changed, subscribe};
 use crate::request::read::loading;
-use crate::request::view::{Wakeup, woken};
+use crate::request::view::{LocalBarrier, Wakeup, woken};
 use crate::{Handled, Origin, Prefix, Reply, pace};
 
 /// The memory limit of one batch, and of a window that is read on the session thread. A single commit may exceed it.
@@ -44,6 +44,11 @@ pub trait FeedSource: Send + Sync + 'static {
 
     /// The role's recent log. Without it, feeds read only the state.
     fn wal(&self) -> Option<Arc<dyn WalSource>> {
+        None
+    }
+
+    /// A replica's barrier for one prefix.
+    fn local_barrier(&self, _prefix: &str) -> Option<LocalBarrier> {
         None
     }
 }

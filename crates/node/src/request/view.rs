@@ -1,6 +1,8 @@
 //! Streams a view's input: a feed or a prefix watch, with marks at clean positions (V2, V3).
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -21,7 +23,7 @@ pub struct ViewRequest {
     pub(crate) start: Option<Box<FeedStart>>,
     pub(crate) consistency: Consistency,
     /// `None` if the connection has another view.
-    pub(crate) syncs: Option<mpsc::Receiver<Barrier>>,
+    pub(crate) syncs: Option<(mpsc::Receiver<Barrier>, Arc<Shortcut>)>,
 }
 
 /// How current the node must be, as of a request's arrival.
@@ -47,16 +49,46 @@ impl Barrier {
     }
 }
 
+/// V4: given an LSN, returns the applied one if no acknowledged write under a prefix is later than the former. It never waits.
+pub type LocalBarrier = Box<dyn Fn(Lsn) -> Option<Lsn> + Send + Sync>;
+
+/// Lets a session respond to a sync without waking its view's stream. Only the session's task uses it.
+#[derive(Default)]
+pub(crate) struct Shortcut {
+    barrier: OnceLock<LocalBarrier>,
+    /// The stream's last mark.
+    mark: AtomicU64,
+}
+
+impl fmt::Debug for Shortcut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shortcut").finish_non_exhaustive()
+    }
+}
+
 /// Passes a connection's syncs to its view.
 #[derive(Default)]
-pub(crate) struct Syncs(Option<mpsc::Sender<Barrier>>);
+pub(crate) struct Syncs {
+    sender: Option<mpsc::Sender<Barrier>>,
+    shortcut: Weak<Shortcut>,
+}
 
 impl Syncs {
     #[cold]
     pub(crate) fn connect(&mut self, view: &mut ViewRequest) {
-        if self.0.as_ref().is_none_or(mpsc::Sender::is_closed) {
-            (self.0, view.syncs) = Some(mpsc::channel(1)).unzip();
+        if self.sender.as_ref().is_none_or(mpsc::Sender::is_closed) {
+            let ((sender, receiver), shortcut) = (mpsc::channel(1), Arc::default());
+            *self = Syncs { sender: Some(sender), shortcut: Arc::downgrade(&shortcut) };
+            view.syncs = Some((receiver, shortcut));
         }
+    }
+
+    /// A strong mark at `floor` or later, if the prefix is certainly unchanged since the last one.
+    pub(crate) fn mark_now(&self, floor: Lsn) -> Option<Reply> {
+        let shortcut = self.shortcut.upgrade()?;
+        let last = Lsn::new(shortcut.mark.load(Ordering::Relaxed));
+        let lsn = shortcut.barrier.get()?(last)?.max(last);
+        (lsn >= floor).then_some(Reply::Mark { lsn, synced: true })
     }
 
     pub(crate) fn send(
@@ -66,7 +98,7 @@ impl Syncs {
         deadline: Instant,
     ) -> Result<(), Error> {
         let invalid = |why: &str| Error::InvalidArgument(why.into());
-        let view = self.0.as_ref().ok_or_else(|| invalid("this connection has no view to sync"))?;
+        let view = self.sender.as_ref().ok_or_else(|| invalid("this connection has no view to sync"))?;
         view.try_send(Barrier { consistency, arrival, deadline }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => invalid("this connection has another sync in flight"),
             mpsc::error::TrySendError::Closed(_) => Error::Stopping,
@@ -90,7 +122,7 @@ impl ViewRequest {
         log: AsyncLog,
         origin: Origin<'_>,
     ) -> BoxStream<'static, Reply> {
-        let ViewRequest { prefix, start, consistency, syncs: Some(syncs) } = self else {
+        let ViewRequest { prefix, start, consistency, syncs: Some((syncs, shortcut)) } = self else {
             return failed(Error::InvalidArgument("this connection already has a view".into()));
         };
         let (Origin { arrival, deadline, .. }, account) = (origin, origin.account.clone());
@@ -101,6 +133,7 @@ impl ViewRequest {
                 Ok(passed) => Some(passed),
                 Err(error) => return failed(error),
             };
+            source.local_barrier(&prefix).map(|barrier| shortcut.barrier.set(barrier));
             let wakeup = Arc::new(Notify::new());
             let replies = {
                 let (source, log, prefix, wakeup) =
@@ -117,7 +150,17 @@ impl ViewRequest {
                     }
                 }
             };
-            let marks = Box::new(Marks { source, log, account, replies, wakeup, syncs, sync, is_due: false });
+            let marks = Box::new(Marks {
+                source,
+                log,
+                account,
+                replies,
+                wakeup,
+                syncs,
+                shortcut,
+                sync,
+                is_due: false,
+            });
             stream::unfold(marks, |mut marks| async { Some((marks.next().await?, marks)) }).boxed()
         };
         stream::once(Box::pin(open)).flatten().boxed()
@@ -147,6 +190,7 @@ struct Marks<S> {
     replies: BoxStream<'static, Reply>,
     wakeup: Arc<Notify>,
     syncs: mpsc::Receiver<Barrier>,
+    shortcut: Arc<Shortcut>,
     sync: Option<Passed>,
     /// Whether the client cannot tell that its position is clean.
     is_due: bool,
@@ -178,7 +222,9 @@ impl<S: FeedSource> Marks<S> {
                     let was_due = std::mem::take(&mut self.is_due);
                     // V3: the stream may have read up to this mark before the barrier.
                     if let Some(sync) = self.sync.take_if(|sync| lsn >= sync.changed) {
-                        return Some(Reply::Mark { lsn: lsn.max(sync.lsn), synced: true });
+                        let lsn = lsn.max(sync.lsn);
+                        self.shortcut.mark.store(lsn.get(), Ordering::Relaxed);
+                        return Some(Reply::Mark { lsn, synced: true });
                     } else if !was_due {
                         continue;
                     }

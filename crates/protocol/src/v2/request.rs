@@ -13,7 +13,7 @@ use crate::response::count;
 use crate::retention::RetentionPolicy;
 use crate::shard_write::ShardWrite;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
-use crate::{CommitMode, Consistency, Malformed, ShardName};
+use crate::{CommitMode, Consistency, Lsn, Malformed, ShardName};
 
 /// A request with its id and deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -142,10 +142,12 @@ pub enum Request {
         consistency: Consistency,
     },
     /// Requests a mark from the connection's view, which ends if the node cannot meet the level (V3). One can be in
-    /// flight. Only a rejection has this request's id.
+    /// flight. The mark has the id of either request.
     Sync {
         /// How current the mark must be.
         consistency: Consistency,
+        /// A strong mark has at least this LSN, if that has committed.
+        floor: Lsn,
     },
 }
 
@@ -254,9 +256,10 @@ impl RequestFrame {
                 out.put_u8(start.is_some().into());
                 start.iter().for_each(|start| feed::put_start(out, start));
             }
-            Request::Sync { consistency } => {
+            Request::Sync { consistency, floor } => {
                 begin(out, SYNC);
                 put_consistency(out, consistency);
+                out.put_u64_le(floor.get());
             }
             Request::SetRetention { policy, mode } => {
                 begin(out, SET_RETENTION);
@@ -376,7 +379,7 @@ impl RequestFrame {
                 prefix: f.text()?,
                 start: f.flag()?.then(|| feed::start(&mut f)).transpose()?.map(Box::new),
             },
-            SYNC => Request::Sync { consistency: consistency(&mut f)? },
+            SYNC => Request::Sync { consistency: consistency(&mut f)?, floor: f.lsn()? },
             _ => Request::WatchPrefix { prefix: f.text()? },
         };
         f.end()?;

@@ -75,7 +75,7 @@ fn request() -> impl Strategy<Value = RequestFrame> {
     let request = prop_oneof![3 => request, 1 => plain.prop_map(|plain| Request::WithMeta(Box::new(plain)))];
     let view = (TEXT, option::of(feed::start().prop_map(Box::new)), consistency())
         .prop_map(|(prefix, start, consistency)| Request::View { prefix, start, consistency });
-    let sync = consistency().prop_map(|consistency| Request::Sync { consistency });
+    let sync = (consistency(), lsn()).prop_map(|(consistency, floor)| Request::Sync { consistency, floor });
     let request = prop_oneof![20 => request, 2 => view, 1 => sync];
     (any::<u64>(), any::<u32>(), request)
         .prop_map(|(id, deadline_ms, request)| RequestFrame::new(id, deadline_ms, request))

@@ -59,3 +59,19 @@ async fn constant_truncates_starve_no_view_and_split_no_commit() {
         is_done.set(true);
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_maps_of_new_clients_spread_over_the_ros() {
+    let cluster = Cluster::start(&[], &["tcp", "tcp"]).await;
+    let served = async || {
+        join_all(cluster.nodes().map(async |node| node.status().await.served.values().sum::<u64>())).await
+    };
+    let before = served().await;
+    for _ in 0..40 {
+        connect(options(cluster.rw.address())).await.head_map("v/").await.unwrap();
+    }
+    assert_eq!(
+        Vec::from_iter(served().await.iter().zip(&before).map(|(after, before)| after > before)),
+        [false, true, true]
+    );
+}

@@ -126,3 +126,25 @@ async fn threads_share_the_views_of_a_blocking_replica() {
         view.blocking_close();
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn v4_an_ro_with_a_lease_fetches_nothing_for_a_pending_write_to_another_prefix() {
+    let (mut cluster, writer) = start(&[]).await;
+    let holder = cluster.ro("holder", cluster.rw.address(), "tcp");
+    crate::read_leases::add_holder(&mut cluster, holder).await;
+    cluster.add_ro("tcp").await;
+    let view = Entries::default().open(&on(&cluster.ros[0]).await).await;
+    for count in 1..20 {
+        write(&writer, "v/a").await;
+        assert_eq!(list(&view, Strong).await.len(), count);
+    }
+    cluster.ros[1].pause();
+    tokio::spawn(async move {
+        writer.with_commit(headwater_client::CommitMode::Flushed(2)).append(&name("other"), "".into()).await
+    });
+    cluster.ros[0]
+        .until("a write is pending", |status| status.positions.received > status.positions.applied)
+        .await;
+    cluster.rw.pause();
+    assert_eq!(list(&view, Strong).await.len(), 19);
+}

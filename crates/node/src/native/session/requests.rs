@@ -8,7 +8,7 @@ use std::time::Instant;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
 use headwater_protocol::frame::Frame;
-use headwater_protocol::{Error, Malformed};
+use headwater_protocol::{Consistency, Error, Malformed};
 use tracing::debug;
 
 use super::deferred::Arrival;
@@ -161,9 +161,19 @@ impl<S: Service> Session<S> {
                 self.syncs.connect(&mut view);
                 (Operation::View(view), deadline_ms)
             }
-            Ok((Message::Sync(consistency), deadline_ms)) => {
-                let sent = self.syncs.send(consistency, arrival, self.limits.deadline(arrival, deadline_ms));
-                sent.unwrap_or_else(|error| self.reject(id, error));
+            Ok((Message::Sync(consistency, floor), deadline_ms)) => {
+                let deadline = self.limits.deadline(arrival, deadline_ms);
+                match self.syncs.mark_now(if let Consistency::AtLeast(lsn) = consistency {
+                    lsn.max(floor)
+                } else {
+                    floor
+                }) {
+                    Some(mark) => self.push_small(id, mark),
+                    None => self
+                        .syncs
+                        .send(consistency, arrival, deadline)
+                        .unwrap_or_else(|error| self.reject(id, error)),
+                }
                 return Ok(());
             }
             Ok((Message::Unsupported, _)) => {
@@ -343,7 +353,10 @@ impl<S: Service> Session<S> {
     #[cold]
     fn reject(&mut self, id: u64, error: Error) {
         self.service.counters().record_error(&error);
-        let reply = Reply::Error(error);
+        self.push_small(id, Reply::Error(error));
+    }
+
+    fn push_small(&mut self, id: u64, reply: Reply) {
         let _ = self.output.reserve(Size::of(&reply), false);
         self.output.push(id, reply);
     }
