@@ -111,14 +111,18 @@ impl<S: 'static> View<S> {
     ///
     /// The view applies nothing while a guard exists, and later reads then wait too. Drop it before the next read.
     pub async fn read(&self, consistency: Consistency) -> Result<ViewGuard<S>, ViewError> {
-        let (state, lsn) = self.running.shared.read(consistency).await?;
-        let state = OwnedRwLockReadGuard::try_map(state, |state| state.downcast_ref());
-        Ok(ViewGuard { state: state.map_err(|_| ViewError::Closed)?, lsn })
+        ViewGuard::new(self.running.shared.read(consistency).await?).ok_or(ViewError::Closed)
+    }
+
+    /// Like [`View::read`], unless that would wait or fail. It sends no request to a node.
+    pub fn try_read(&self, consistency: Consistency) -> Option<ViewGuard<S>> {
+        ViewGuard::new(self.running.shared.try_read(consistency)?)
     }
 
     /// Like [`View::read`], for a plain thread. The view's runtime must be running. In an async task, it panics.
     pub fn blocking_read(&self, consistency: Consistency) -> Result<ViewGuard<S>, ViewError> {
-        self.running.shared.runtime.block_on(self.read(consistency))
+        self.try_read(consistency)
+            .map_or_else(|| self.running.shared.runtime.block_on(self.read(consistency)), Ok)
     }
 
     /// Stops the view, waits for its guards and its last batch, and drops the state. Another view can then use its files.
@@ -141,7 +145,14 @@ pub struct ViewGuard<S> {
     lsn: Lsn,
 }
 
-impl<S> ViewGuard<S> {
+impl<S: 'static> ViewGuard<S> {
+    fn new((state, lsn): (OwnedRwLockReadGuard<AnyState>, Lsn)) -> Option<ViewGuard<S>> {
+        Some(ViewGuard {
+            state: OwnedRwLockReadGuard::try_map(state, |state| state.downcast_ref()).ok()?,
+            lsn,
+        })
+    }
+
     /// The LSN that the state reflects. Pass it to [`Commit::if_prefix_unchanged`](crate::Commit::if_prefix_unchanged) to
     /// make a write depend on this read.
     pub fn lsn(&self) -> Lsn {

@@ -85,9 +85,10 @@ class _BaseView:
 class _BaseRead:
     __slots__ = ("_consistency", "_guard", "_view")
 
-    def __init__(self, view: _BaseView, consistency: str) -> None:
-        self._view, self._consistency = view, consistency
-        self._guard: Guard | None = None
+    # The view sets these, because a call of `__init__` would slow down each read.
+    _view: _BaseView
+    _consistency: str
+    _guard: Guard | None
 
     @property
     def lsn(self) -> int:
@@ -143,7 +144,9 @@ class View(_BaseView, Generic[T]):
 
     def read(self, *, consistency: str = "strong") -> Read[T]:
         """A context manager that waits until the state meets the level. Do not nest reads of one view."""
-        return Read(self, consistency)
+        read: Read[T] = Read()
+        read._view, read._consistency, read._guard = self, consistency, None
+        return read
 
     def close(self) -> None:
         """Stops the view, and waits for its reads and its last batch. Another view can then use the state."""
@@ -161,7 +164,9 @@ class AsyncView(_BaseView, Generic[T]):
     """Like `View`, from `await AsyncClient.view`."""
 
     def read(self, *, consistency: str = "strong") -> AsyncRead[T]:
-        return AsyncRead(self, consistency)
+        read: AsyncRead[T] = AsyncRead()
+        read._view, read._consistency, read._guard = self, consistency, None
+        return read
 
     async def close(self) -> None:
         self._raw.close()

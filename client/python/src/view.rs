@@ -41,6 +41,11 @@ impl<S: Send + Sync + 'static> Handle<S> {
         query: impl FnOnce(ViewGuard<S>) -> T + Send + 'static,
     ) -> Object<'py> {
         let (view, level) = (self.get()?, level(consistency)?);
+        if !self.runner.is_async
+            && let Some(guard) = view.try_read(level)
+        {
+            return query(guard).into_python(py);
+        }
         self.runner.run(py, Kind::Local, async move { Ok(query(view.read(level).await?)) })
     }
 

@@ -128,16 +128,32 @@ impl Shared {
         })
     }
 
-    /// Decides a read, and sends the sync that it needs unless one is in flight. The state must be locked.
-    fn attempt(&self, read: &Read) -> Result<Decision, ViewError> {
+    /// Like [`Shared::read`], unless that would wait or fail. It needs no runtime.
+    pub(super) fn try_read(&self, consistency: Consistency) -> Option<(OwnedRwLockReadGuard<AnyState>, Lsn)> {
+        self.check_process().ok()?;
+        let (session, state) = (self.client.position(), self.state.clone().try_read_owned().ok()?);
+        let read = self.status.lock().progress.arrive(consistency, session, Instant::now());
+        let Ok(Decision::Serve(lsn)) = self.decide(&read) else { return None };
+        self.client.observe(lsn);
+        Some((state, lsn))
+    }
+
+    /// The state must be locked.
+    fn decide(&self, read: &Read) -> Result<Decision, ViewError> {
         let (decision, tracked) =
             self.unless_failed(|Status { progress, .. }| (progress.decide(read), progress.tracked()))?;
-        let Decision::Sync(level) = decision else { return Ok(decision) };
-        if let Some((local, (link, lsn))) = self.local.as_ref().zip(tracked)
+        if let (Decision::Sync(_), Some(local), Some((link, lsn))) = (decision, &self.local, tracked)
             && let Some(lsn) = local.unchanged(link, lsn).and_then(|end| read.within(lsn, end))
         {
             return Ok(Decision::Serve(lsn));
         }
+        Ok(decision)
+    }
+
+    /// Decides a read, and sends the sync that it needs unless one is in flight.
+    fn attempt(&self, read: &Read) -> Result<Decision, ViewError> {
+        let decision = self.decide(read)?;
+        let Decision::Sync(level) = decision else { return Ok(decision) };
         let link = self.local.as_ref().and_then(|local| local.track());
         let mut status = self.status.lock();
         status.progress.want(level, self.client.expiry());

@@ -11,13 +11,9 @@ use crate::embedded::{over, start};
 async fn until_local(view: &View<Entries>) {
     eventually("a read is local", async || {
         list(view, Strong).await;
-        is_local(view).await.then_some(())
+        view.try_read(Strong).map(drop)
     })
     .await;
-}
-
-async fn is_local(view: &View<Entries>) -> bool {
-    futures_util::poll!(Box::pin(tokio::task::unconstrained(view.read(Strong)))).is_ready()
 }
 
 /// Asserts that a view whose node is silent serves strong reads exactly until its prefix changes.
