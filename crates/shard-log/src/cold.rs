@@ -15,7 +15,7 @@ const COLD_BYTES: u64 = 96;
 ///
 /// - `seqnos` is not empty, and ends at the shard's first resident entry, or after the head of an idle one.
 /// - `marks` holds the LSNs of some seqnos, ascending. Only the first is at or below `seqnos.start`.
-/// - Without marks, it stands for entries that an embedded replica has [dropped](Cold::dropped).
+/// - Without marks, it stands for entries that an embedded replica has dropped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cold {
     seqnos: Range<u64>,

@@ -131,7 +131,8 @@ pub struct Counts {
     pub feed_gaps: u64,
     /// Feeds that were started from a stored position.
     pub feed_resumptions: u64,
-    /// Reads of views.
+    /// Reads of views. `headwater chaos` has none to report.
+    #[serde(skip)]
     pub view_reads: u64,
 }
 
