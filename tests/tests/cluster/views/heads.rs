@@ -67,8 +67,14 @@ async fn the_maps_of_new_clients_spread_over_the_ros() {
         join_all(cluster.nodes().map(async |node| node.status().await.served.values().sum::<u64>())).await
     };
     let before = served().await;
+    // Clients with the same addresses know the ROs in the same order.
+    let nodes = Vec::from_iter(cluster.nodes().map(|node| node.address().to_owned()));
     for _ in 0..40 {
-        connect(options(cluster.rw.address())).await.head_map("v/").await.unwrap();
+        connect(Options { nodes: nodes.clone(), ..options(cluster.rw.address()) })
+            .await
+            .head_map("v/")
+            .await
+            .unwrap();
     }
     assert_eq!(
         Vec::from_iter(served().await.iter().zip(&before).map(|(after, before)| after > before)),
