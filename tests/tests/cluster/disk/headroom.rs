@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use headwater_client::{Commit, RetentionPolicy};
 use headwater_protocol::Consistency::Strong;
+use headwater_protocol::Lsn;
 
 use super::*;
 use crate::cold::direct;
@@ -62,6 +63,17 @@ async fn append_all(rw: &Node, prefix: &str, mut bytes: u64) {
         (bytes == 0).then_some(())
     })
     .await;
+}
+
+/// The paths and contents of the segments that start before `end`, oldest first.
+fn segments_before(data_dir: &str, end: Lsn) -> Vec<(PathBuf, Vec<u8>)> {
+    let limit = Path::new(data_dir).join(format!("{:020}.wal", end.get()));
+    let files = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths =
+        Vec::from_iter(files.filter(|path| path.extension() == limit.extension() && *path < limit));
+    paths.sort();
+    assert!(!paths.is_empty());
+    paths.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
 /// No checkpoint is due by the default `checkpoint_bytes`, and each removal takes only a fifth of each history file.
@@ -123,16 +135,21 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     assert_eq!(excuse, Err(ClientError::Refused(Error::DiskFull)));
     let deletion = (0..5).fold(Commit::new(), |commit, shard| commit.delete(&name(&format!("old/{shard}"))));
     _ = rw.commit(&deletion, PATIENCE).await.unwrap();
+    let old_log = segments_before(&data_dir, cluster.rw.status().await.positions.flushed.unwrap());
     cluster.crash_rw().await;
-    let first_segment = Path::new(&data_dir).join(format!("{:020}.wal", 0));
-    eventually("the log is deleted", async || (!first_segment.exists()).then_some(())).await;
+    let is_deleted = async || old_log.iter().all(|(path, _)| !path.exists()).then_some(());
+    eventually("the log is deleted", is_deleted).await;
     cleared(&cluster.rw, ProblemKind::DiskFull).await;
 
-    // Recovery also works from the older checkpoint, through the record that the RW has added.
+    // Recovery also works from the older checkpoint, through the record that the RW has added. The log is left as by a
+    // crash during its deletion.
     cluster.rw.kill();
+    old_log[old_log.len() / 3..].iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     fs::write(&headwater_wal::checkpoint::list(data_dir.as_ref()).unwrap()[0].1, "corrupt").unwrap();
     cluster.rw.start().await;
     assert_eq!(cluster.rw.status().await.entries, 5);
+    // The deletion needs a second checkpoint. The new entries fit only if that does not hold another copy of them.
+    eventually("the rest of the log is deleted", is_deleted).await;
     append_all(&cluster.rw, "new/", DISK_BYTES / 3).await;
     drop(cluster);
 }
