@@ -4,7 +4,7 @@
 //!   retries where that is safe, and follows failovers. A session's reads are monotonic, and see its writes.
 //! - [`Connection`] pipelines requests to one node, without retries or routing.
 //!
-//! `docs/rust-client.md` has examples of reads, writes, commits and watches. `examples/commit.rs` is a
+//! `docs/guides/rust-client.md` has examples of reads, writes, commits and watches. `examples/commit.rs` is a
 //! program with a retry loop and error handling.
 //!
 //! | Task | Methods of [`Client`] |
@@ -67,11 +67,11 @@ mod watch;
 mod scripted;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/rust-client.md")]
+#[doc = include_str!("../../docs/guides/rust-client.md")]
 mod guide {}
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/views.md")]
+#[doc = include_str!("../../docs/guides/views.md")]
 mod views_guide {}
 
 pub use bytes::Bytes;

@@ -1,6 +1,6 @@
 # Three nodes with automatic failover, Prometheus and Grafana: docker compose -f deploy/compose/compose.yaml up
 #
-# There is no authentication, so ports are published on loopback only. For production, see docs/security.md.
+# There is no authentication, so ports are published on loopback only. For production, see docs/operations/security.md.
 # The service `rw` bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
 # Any node can be, so clients on this host list all three: --nodes 127.0.0.1:7600,127.0.0.1:7601,127.0.0.1:7602
 name: headwater

@@ -1,4 +1,4 @@
-# Three voters, and three etcd members for automatic failover. First create the cluster secret and the users (docs/security.md):
+# Three voters, and three etcd members for automatic failover. First create the cluster secret and the users (docs/operations/security.md):
 #
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
 #   kubectl apply -f deploy/kubernetes/headwater.yaml

@@ -12,7 +12,7 @@ groups:
           problem: no-rw
           summary: '{{ $labels.cluster }}: No RW accepts writes'
           description: Restart the RW. If it is lost, run `headwater promote`.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterRollbackDetected
         expr: headwater_rollback_detected == 1
@@ -21,7 +21,7 @@ groups:
           problem: rollback-detected
           summary: '{{ $labels.instance }}: The RW has lost committed records'
           description: Keep this RO's data directory, and run `headwater promote`.
-          runbook: docs/runbooks.md#recover-from-a-rolled-back-disk
+          runbook: docs/operations/runbooks.md#recover-from-a-rolled-back-disk
 
       - alert: HeadwaterStaleRw
         expr: count by (cluster) (headwater_node_info{role="rw"}) > 1
@@ -31,7 +31,7 @@ groups:
           problem: stale-rw
           summary: '{{ $labels.cluster }}: A superseded RW is still running'
           description: Stop it, or restore its network so that it steps down.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterDiskFull
         expr: headwater_disk_full == 1
@@ -40,7 +40,7 @@ groups:
           problem: disk-full
           summary: '{{ $labels.instance }}: The disk is full'
           description: Truncate or delete shards, or free disk space or file descriptors; the node resumes automatically.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterDiskStalled
         expr: headwater_problem{problem="disk-stalled"} == 1
@@ -50,7 +50,7 @@ groups:
           problem: disk-stalled
           summary: '{{ $labels.instance }}: The disk does not respond'
           description: Check the device. To move the RW off it, stop the node and run `headwater promote`.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterMemoryFull
         expr: headwater_problem{problem="memory-full"} == 1
@@ -59,7 +59,7 @@ groups:
           problem: memory-full
           summary: "{{ $labels.instance }}: The memory quota is exhausted"
           description: Truncate or delete shards, or restart the nodes with more memory or a higher `memory_quota`.
-          runbook: docs/runbooks.md#free-memory
+          runbook: docs/operations/runbooks.md#free-memory
 
       - alert: HeadwaterReplicaTooSmall
         expr: headwater_problem{problem="replica-too-small"} == 1
@@ -68,7 +68,7 @@ groups:
           problem: replica-too-small
           summary: "{{ $labels.instance }}: The data does not fit in an RO's memory"
           description: Restart the RO with more memory or a higher `memory_quota`.
-          runbook: docs/runbooks.md#free-memory
+          runbook: docs/operations/runbooks.md#free-memory
 
       - alert: HeadwaterHistoryCorrupt
         expr: headwater_problem{problem="history-corrupt"} == 1
@@ -78,7 +78,7 @@ groups:
           problem: history-corrupt
           summary: "{{ $labels.instance }}: A history file is corrupt or missing"
           description: Automatic repair has not succeeded. Restore the file from a backup, or truncate its entries.
-          runbook: docs/runbooks.md#repair-history-files
+          runbook: docs/operations/runbooks.md#repair-history-files
 
       - alert: HeadwaterTooFewReplicas
         expr: >-
@@ -90,7 +90,7 @@ groups:
           problem: too-few-replicas
           summary: '{{ $labels.instance }}: Too few ROs to commit'
           description: Start the missing ROs, or restore their network.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterArchiveGap
         expr: headwater_problem{problem="archive-gap"} == 1
@@ -100,7 +100,7 @@ groups:
           problem: archive-gap
           summary: '{{ $labels.instance }}: The archive has a gap'
           description: Make the archive writable; the next archived checkpoint makes it usable again.
-          runbook: docs/runbooks.md#repair-the-archive
+          runbook: docs/operations/runbooks.md#repair-the-archive
 
       - alert: HeadwaterUnsafe
         expr: headwater_fsync_off == 1
@@ -109,7 +109,7 @@ groups:
           problem: fsync-off
           summary: '{{ $labels.instance }}: Unsafe: fsync is off'
           description: Restart the node with `fsync` on.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterNodeDown
         expr: up{job="headwater"} == 0
@@ -119,7 +119,7 @@ groups:
           problem: unreachable
           summary: '{{ $labels.instance }}: The node is unreachable'
           description: Check that it runs and listens at this address, and check firewalls and credentials.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterArchiveFailing
         expr: headwater_problem{problem="archive-failing"} == 1
@@ -129,7 +129,7 @@ groups:
           problem: archive-failing
           summary: '{{ $labels.instance }}: Archiving fails'
           description: Check the archive's mount, credentials, free space and storage class.
-          runbook: docs/runbooks.md#repair-the-archive
+          runbook: docs/operations/runbooks.md#repair-the-archive
 
       - alert: HeadwaterArchiveLate
         expr: headwater_problem{problem="archive-late"} == 1
@@ -139,7 +139,7 @@ groups:
           problem: archive-late
           summary: '{{ $labels.instance }}: The archive is late'
           description: Check the archive's latency and bandwidth.
-          runbook: docs/runbooks.md#repair-the-archive
+          runbook: docs/operations/runbooks.md#repair-the-archive
 
       - alert: HeadwaterArchiveUnset
         expr: >-
@@ -151,7 +151,7 @@ groups:
           problem: archive-unset
           summary: "{{ $labels.instance }}: A node lacks the cluster's archive"
           description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
-          runbook: docs/runbooks.md#repair-the-archive
+          runbook: docs/operations/runbooks.md#repair-the-archive
 
       - alert: HeadwaterOffloadFailing
         expr: headwater_problem{problem="offload-failing"} == 1
@@ -161,7 +161,7 @@ groups:
           problem: offload-failing
           summary: "{{ $labels.instance }}: Shared storage is failing"
           description: Fix the reported error. Meanwhile the disk fills, and reads of offloaded entries can fail.
-          runbook: docs/runbooks.md#repair-history-files
+          runbook: docs/operations/runbooks.md#repair-history-files
 
       - alert: HeadwaterHistoryFailing
         expr: headwater_problem{problem="history-failing"} == 1
@@ -171,7 +171,7 @@ groups:
           problem: history-failing
           summary: "{{ $labels.instance }}: History files cannot be written"
           description: Check the data directory's free space and permissions; the memory quota fills meanwhile.
-          runbook: docs/runbooks.md#repair-history-files
+          runbook: docs/operations/runbooks.md#repair-history-files
 
       - alert: HeadwaterWritesLost
         expr: headwater_problem{problem="writes-lost"} == 1
@@ -181,7 +181,7 @@ groups:
           problem: writes-lost
           summary: '{{ $labels.instance }}: A promotion may have lost acknowledged writes'
           description: Check the applications' latest writes, then run `headwater acknowledge-loss`.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterLogInDoubt
         expr: headwater_problem{problem="log-in-doubt"} == 1
@@ -191,7 +191,7 @@ groups:
           problem: log-in-doubt
           summary: '{{ $labels.instance }}: A log may have lost acknowledged records'
           description: Start the absent members; a failover that depends on this node waits for them.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterRetentionClock
         expr: headwater_problem{problem="retention-clock"} == 1
@@ -201,7 +201,7 @@ groups:
           problem: retention-clock
           summary: "{{ $labels.instance }}: Age limits wait, because the RW's clock is in doubt"
           description: Correct the RW's clock if it is wrong. If it is right, run `headwater retention confirm-clock`.
-          runbook: docs/runbooks.md#check-the-clock-for-retention
+          runbook: docs/operations/runbooks.md#check-the-clock-for-retention
 
       - alert: HeadwaterRetentionUnenforced
         expr: headwater_problem{problem="retention-unenforced"} == 1
@@ -211,7 +211,7 @@ groups:
           problem: retention-unenforced
           summary: "{{ $labels.instance }}: Retention policies are not enforced"
           description: Check the RW's `retention_every`, its log and its disk; shards grow beyond their limits meanwhile.
-          runbook: docs/runbooks.md#resume-retention
+          runbook: docs/operations/runbooks.md#resume-retention
 
       - alert: HeadwaterMemoryLow
         expr: headwater_problem{problem="memory-low"} == 1
@@ -221,7 +221,7 @@ groups:
           problem: memory-low
           summary: "{{ $labels.instance }}: The memory quota is nearly exhausted"
           description: If it lasts, check that eviction keeps up. Then truncate or delete shards, or add memory.
-          runbook: docs/runbooks.md#free-memory
+          runbook: docs/operations/runbooks.md#free-memory
 
       - alert: HeadwaterCheckpointFailing
         expr: headwater_problem{problem="checkpoint-failing"} == 1
@@ -231,7 +231,7 @@ groups:
           problem: checkpoint-failing
           summary: '{{ $labels.instance }}: Checkpoints fail'
           description: Check the data directory's free space and permissions; the WAL grows meanwhile.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterEtcdUnavailable
         expr: headwater_problem{problem="etcd-unavailable"} == 1
@@ -241,7 +241,7 @@ groups:
           problem: etcd-unavailable
           summary: '{{ $labels.instance }}: Requests to etcd fail'
           description: Restore etcd; the RW steps down when its etcd leader lease expires.
-          runbook: docs/runbooks.md#repair-etcd-or-security-files
+          runbook: docs/operations/runbooks.md#repair-etcd-or-security-files
 
       - alert: HeadwaterReloadFailing
         expr: headwater_problem{problem="reload-failing"} == 1
@@ -251,7 +251,7 @@ groups:
           problem: reload-failing
           summary: '{{ $labels.instance }}: A security file cannot be reloaded'
           description: Fix the file; its previous contents stay in use, and a restart would fail.
-          runbook: docs/runbooks.md#repair-etcd-or-security-files
+          runbook: docs/operations/runbooks.md#repair-etcd-or-security-files
 
       - alert: HeadwaterCertificateInvalid
         expr: headwater_problem{problem="certificate-invalid"} == 1
@@ -261,7 +261,7 @@ groups:
           problem: certificate-invalid
           summary: '{{ $labels.instance }}: Peers will reject the TLS certificate'
           description: Install a current certificate for the advertised address, signed by `tls_ca`.
-          runbook: docs/runbooks.md#repair-etcd-or-security-files
+          runbook: docs/operations/runbooks.md#repair-etcd-or-security-files
 
       - alert: HeadwaterReplicaCutOff
         expr: headwater_upstream_connected == 0
@@ -271,7 +271,7 @@ groups:
           problem: detached
           summary: '{{ $labels.instance }}: Not attached to the RW'
           description: Check the RW, the network and this RO's log.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaBehind
         expr: >-
@@ -283,7 +283,7 @@ groups:
           problem: lagging
           summary: '{{ $labels.instance }}: Replication lags'
           description: Check this RO's network, disk and CPU.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterMemberMissing
         expr: headwater_problem{problem="member-missing"} == 1
@@ -293,7 +293,7 @@ groups:
           problem: member-missing
           summary: '{{ $labels.instance }}: A member is missing'
           description: Start it. If it is lost, remove it with `headwater forget`.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterFailoverImpossible
         expr: headwater_problem{problem="failover-impossible"} == 1
@@ -303,7 +303,7 @@ groups:
           problem: failover-impossible
           summary: '{{ $labels.instance }}: Too few members for a failover'
           description: Start the absent members. Remove those that are gone for good with `headwater forget`.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaDoesNotCount
         expr: headwater_replica_counts == 0 unless on (instance) headwater_problem{problem="replica-uncounted"} == 0
@@ -313,7 +313,7 @@ groups:
           problem: replica-uncounted
           summary: '{{ $labels.replica }}: An RO does not count toward the commit quorum'
           description: Start the absent members, or remove them with `headwater forget`.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReadLeaseMissing
         expr: sum by (instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1 and on (instance) headwater_upstream_connected == 1
@@ -323,7 +323,7 @@ groups:
           problem: read-lease-missing
           summary: '{{ $labels.instance }}: No read lease'
           description: Check this RO's link, and the RW's version and `read_lease_duration`.
-          runbook: docs/monitoring.md#read-leases
+          runbook: docs/operations/monitoring.md#read-leases
 
       - alert: HeadwaterOverloaded
         expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
@@ -333,7 +333,7 @@ groups:
           problem: overloaded
           summary: '{{ $labels.instance }}: Requests are rejected as overloaded'
           description: Check the flush latency, then reduce the load.
-          runbook: docs/runbooks.md#reduce-overload
+          runbook: docs/operations/runbooks.md#reduce-overload
 
       - alert: HeadwaterConnectionsTurnedAway
         expr: sum by (instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
@@ -342,7 +342,7 @@ groups:
           problem: connections-rejected
           summary: '{{ $labels.instance }}: Connections are rejected'
           description: Raise `connections_max` or the open file limit.
-          runbook: docs/runbooks.md#reduce-overload
+          runbook: docs/operations/runbooks.md#reduce-overload
 
       - alert: HeadwaterLogLinesDropped
         expr: increase(headwater_log_lines_dropped_total[15m]) > 0
@@ -351,7 +351,7 @@ groups:
           problem: log-lines-dropped
           summary: '{{ $labels.instance }}: Log lines are dropped'
           description: Check the log collector, or the disk of the log file.
-          runbook: docs/monitoring.md#log-output
+          runbook: docs/operations/monitoring.md#log-output
 
       - alert: HeadwaterReserveMissing
         expr: headwater_problem{problem="reserve-missing"} == 1
@@ -361,7 +361,7 @@ groups:
           problem: reserve-missing
           summary: '{{ $labels.instance }}: No disk space is reserved for a failover'
           description: Free disk space; until then, this node may be unable to take part in a failover.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterDiskLow
         expr: headwater_problem{problem="disk-low"} == 1
@@ -371,7 +371,7 @@ groups:
           problem: disk-low
           summary: '{{ $labels.instance }}: The disk is nearly full'
           description: Add disk space, truncate or delete shards, or set a retention policy.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterDiskSlow
         expr: headwater_problem{problem="disk-slow"} == 1
@@ -381,7 +381,7 @@ groups:
           problem: disk-slow
           summary: '{{ $labels.instance }}: The disk is slow'
           description: Check the device and its other load; commits and failovers that need this node wait for it.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterCertificateExpiring
         expr: headwater_problem{problem="certificate-expiring"} == 1
@@ -391,7 +391,7 @@ groups:
           problem: certificate-expiring
           summary: '{{ $labels.instance }}: A TLS certificate needs renewal'
           description: Replace the named file; with an expired certificate, new connections and failovers fail.
-          runbook: docs/runbooks.md#repair-etcd-or-security-files
+          runbook: docs/operations/runbooks.md#repair-etcd-or-security-files
 
       - alert: HeadwaterClockJumped
         expr: headwater_problem{problem="clock-jumped"} == 1
@@ -401,7 +401,7 @@ groups:
           problem: clock-jumped
           summary: '{{ $labels.instance }}: The wall clock jumped'
           description: Check the host's time synchronization. To restore to a point around the jump, use `--lsn`.
-          runbook: docs/backup.md#clock-jumps
+          runbook: docs/operations/backup.md#clock-jumps
 
       - alert: HeadwaterReadLeaseUnstable
         expr: increase(headwater_read_lease_suspensions_total[15m]) > 5 or increase(headwater_read_lease_expirations_total[15m]) > 5
@@ -409,7 +409,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: Read lease holders repeatedly delay commits'
           description: Find the holder with `headwater status`. Fix its link or load, or turn its `read_lease` off.
-          runbook: docs/monitoring.md#read-leases
+          runbook: docs/operations/monitoring.md#read-leases
 
       - alert: HeadwaterSlowFlush
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(headwater_commit_stage_duration_seconds_bucket{stage="flush"}[5m]))) > 0.1
@@ -418,7 +418,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: p99 flush latency is {{ $value | humanizeDuration }}'
           description: Every commit waits for a flush. Measure the disk with `headwater doctor --data-dir DIR`.
-          runbook: docs/runbooks.md#repair-a-disk
+          runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterArchiveBehind
         expr: headwater_position_bytes{position="visible"} - on (instance) headwater_position_bytes{position="archived"} > 256 * 1024 * 1024
@@ -427,7 +427,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: The archive lags by {{ $value | humanize1024 }}B'
           description: Check `headwater status`. Beyond `log_keep_bytes`, the archive gets a gap.
-          runbook: docs/runbooks.md#repair-the-archive
+          runbook: docs/operations/runbooks.md#repair-the-archive
 
       - alert: HeadwaterNotServing
         expr: headwater_serving == 0
@@ -436,4 +436,4 @@ groups:
         annotations:
           summary: '{{ $labels.instance }}: The node runs but does not serve'
           description: It is recovering, or waiting for etcd or its peers. Check its log.
-          runbook: docs/runbooks.md#repair-replication
+          runbook: docs/operations/runbooks.md#repair-replication

@@ -1,4 +1,4 @@
-//! The extension module of the Python package. `docs/python.md` is the guide, and `headwater/_native.pyi` has the
+//! The extension module of the Python package. `docs/guides/python.md` is the guide, and `headwater/_native.pyi` has the
 //! types.
 //!
 //! Each operation is one future, which the calling thread or asyncio task polls. A background thread runs connections

@@ -26,7 +26,7 @@ def test_the_readme_runs(own_cluster):
 def test_the_quickstart_runs(own_cluster, tmp_path, monkeypatch):
     monkeypatch.setenv("HEADWATER_NODES", own_cluster.rw)
     monkeypatch.chdir(tmp_path)
-    page = (ROOT / "docs/quickstart.md").read_text()
+    page = (ROOT / "docs/guides/quickstart.md").read_text()
     commands = re.findall(r"^python3 (\S+) (.*?)(?: +# ends with (.*))?$", page, re.MULTILINE)
     assert any(last_line for _, _, last_line in commands)
     for script, arguments, last_line in commands:

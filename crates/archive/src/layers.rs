@@ -1,4 +1,4 @@
-//! Listing and downloading an archive's history files, or *layers* (`docs/history.md`).
+//! Listing and downloading an archive's history files, or *layers* (`docs/operations/history.md`).
 //!
 //! They are in the subdirectory `history` of their uploader's epoch, so listing them does not list the log, and earlier
 //! releases ignore them.

@@ -5,7 +5,7 @@
 //!
 //! Any checkpoint with its history files and the log after it is enough to restore, and only verified data from the
 //! log's history is restored. If an object that the latest state needs disappears, the RW uploads it again.
-//! `docs/formats.md` describes the layout.
+//! `docs/internals/formats.md` describes the layout.
 //!
 //! - The log is stored as ranges, not as segments, because a segment can take days to fill.
 //! - Objects are immutable, because a late upload could truncate a growing one.

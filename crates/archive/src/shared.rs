@@ -1,4 +1,4 @@
-//! The archive as shared storage: what nodes may rely on, and how they read it (`docs/shared-storage.md`).
+//! The archive as shared storage: what nodes may rely on, and how they read it (`docs/operations/shared-storage.md`).
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! Logs on disk: exports, Delta tables and plain directories of `NUMBER.json` files.
-//! See `docs/import-export.md` and `help/import.txt`.
+//! See `docs/guides/import-export.md` and `help/import.txt`.
 
 mod delta;
 mod discover;

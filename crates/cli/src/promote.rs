@@ -130,7 +130,7 @@ async fn too_few_replicas(client: &Client, promoted: &Promoted) -> Option<String
     (responding < usize::from(commit.replicas())).then(|| {
         format!(
             "writes are still blocked: too few ROs respond ({responding}) for the commit mode `{commit}`. \
-             Start the missing members, or replace them (docs/runbooks.md)"
+             Start the missing members, or replace them (docs/operations/runbooks.md)"
         )
     })
 }

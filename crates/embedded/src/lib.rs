@@ -2,7 +2,7 @@
 //!
 //! [`Replica`] has the reads, writes and watches of [`Client`](headwater_client::Client), and [`blocking::Replica`] has
 //! them without `async`. A read that the replica cannot serve goes to a node, as do all writes and watches.
-//! `docs/embedded.md` is the guide.
+//! `docs/guides/embedded.md` is the guide.
 //!
 //! # Threads
 //!
@@ -29,7 +29,7 @@ mod replica;
 pub mod blocking;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/embedded.md")]
+#[doc = include_str!("../../../docs/guides/embedded.md")]
 mod guide {}
 
 #[cfg(doctest)]

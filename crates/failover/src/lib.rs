@@ -1,7 +1,7 @@
 //! Every failover decision, as pure functions: no I/O, no clocks and no randomness.
 //!
 //! Nodes, the client and the etcd election collect [`NodeView`]s, ask this crate, and execute the result.
-//! `docs/failover.md` describes the protocol and numbers its rules.
+//! `docs/internals/failover.md` describes the protocol and numbers its rules.
 //!
 //! | Module | Decides | Rules |
 //! | --- | --- | --- |

@@ -1,6 +1,6 @@
 //! Operator accidents, shared by the simulation and `headwater chaos`.
 //!
-//! Each starts and ends with a healthy cluster and stays within the limits of `docs/failover.md`. None may lose
+//! Each starts and ends with a healthy cluster and stays within the limits of `docs/internals/failover.md`. None may lose
 //! an acknowledged write or allow a stale read. Recovery never uses `force`, and promotes a node only where the
 //! accident can cost the cluster its RW.
 

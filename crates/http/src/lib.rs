@@ -1,5 +1,5 @@
 //! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, the status page at `/`,
-//! and the optional data API under `/v1/`, which `docs/http.md` describes.
+//! and the optional data API under `/v1/`, which `docs/guides/http.md` describes.
 //!
 //! It stays open across role changes, queries the node through [`Current`] like any client, and keeps no
 //! counters of its own. It polls other nodes only while the status page has a viewer. Text from nodes is

@@ -8,7 +8,7 @@
 //!
 //! Each row group is followed by a directory of its small data pages, so that a read of a few entries touches only theirs.
 //!
-//! `docs/formats.md` has the byte layout. Errors of the kind `InvalidData` mean corruption.
+//! `docs/internals/formats.md` has the byte layout. Errors of the kind `InvalidData` mean corruption.
 
 mod columns;
 mod cursor;

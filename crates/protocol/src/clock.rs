@@ -1,4 +1,4 @@
-//! What a node knows about the time by which entries expire. See rule T5 in `docs/retention.md`.
+//! What a node knows about the time by which entries expire. See rule T5 in `docs/guides/retention.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Control commands for promotion and membership, sent as JSON on a client connection. See `docs/failover.md`.
+//! Control commands for promotion and membership, sent as JSON on a client connection. See `docs/internals/failover.md`.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! Receipts: the logged results of the writes that have a [request id](crate::request_id).
 //!
-//! `docs/formats.md` has their encoding.
+//! `docs/internals/formats.md` has their encoding.
 
 mod fingerprint;
 pub mod producer;

@@ -92,7 +92,7 @@ pub struct NodeStatus {
     #[serde(default)]
     pub errors: BTreeMap<String, u64>,
     /// Latency histograms: `read` and `write` for whole requests, and one for each commit stage (RW) or read
-    /// stage (RO) in `docs/monitoring.md`.
+    /// stage (RO) in `docs/operations/monitoring.md`.
     #[serde(default)]
     pub timings: BTreeMap<String, Timing>,
     /// The ring buffer size, the same on the RW and its ROs; 0 on an RO that has never attached.

@@ -8,7 +8,7 @@
 //!
 //! In every state, no acknowledged write is lost, no strong read is stale, all nodes show one log, and one RW
 //! commits in each epoch. With `local`, a failover may lose only writes that a dead RW had not shipped.
-//! Beyond the limits in `docs/failover.md`, the model checks only that the cluster is bootstrapped once, and
+//! Beyond the limits in `docs/internals/failover.md`, the model checks only that the cluster is bootstrapped once, and
 //! that no RO drops committed records without a promotion.
 //!
 //! The tests check the scenarios below. Most have one write and ship a log in one step (`--batched`). Each

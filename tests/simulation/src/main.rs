@@ -36,7 +36,7 @@
 //! - From 7000 on, the seeds with retention that start in the newest log format have more heads than fit in memory,
 //!   and disks that count as nearly full.
 //!
-//! The checks do not excuse the limit of F11 in `docs/failover.md`, so a seed may report that loss. The
+//! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
 //! data.
 //!

@@ -1,4 +1,4 @@
-//! What each commit mode can lose in each failure. The loss table in `docs/failures.md` has a test for each
+//! What each commit mode can lose in each failure. The loss table in `docs/reference/failures.md` has a test for each
 //! row, with a case for each mode.
 //!
 //! Each case forces the worst that its mode allows, so the last write has as few copies as possible. One of

@@ -1,4 +1,4 @@
-//! Operator accidents around failover (`docs/failover.md`). None loses an acknowledged write.
+//! Operator accidents around failover (`docs/internals/failover.md`). None loses an acknowledged write.
 
 mod abandoned_epoch;
 mod bootstrap;

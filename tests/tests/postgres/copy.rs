@@ -24,7 +24,7 @@ pub(crate) async fn shell(command: &str, from: &str, to: &str) -> String {
 
 /// The `n`th command of the migration guide.
 pub(crate) fn documented(n: usize) -> &'static str {
-    let guide = include_str!("../../../docs/postgres-migration.md");
+    let guide = include_str!("../../../docs/guides/postgres-migration.md");
     guide
         .split("```text\n")
         .skip(1)

@@ -24,7 +24,7 @@ async fn create(client: &Client, schema: &str, table: &str, columns: &str) {
 }
 
 fn documented_url(host: &str, schema: &str) -> String {
-    let guide = include_str!("../../../docs/postgres-migration.md");
+    let guide = include_str!("../../../docs/guides/postgres-migration.md");
     let documented = guide.lines().find(|line| line.starts_with(&format!("postgres://materialize@{host}:")));
     url::Url::parse(documented.unwrap()).unwrap().as_str().replace("consensus", schema)
 }

@@ -1,4 +1,4 @@
-//! The store's side of shared storage: it replaces layers with stubs of the archive's (`docs/shared-storage.md`).
+//! The store's side of shared storage: it replaces layers with stubs of the archive's (`docs/operations/shared-storage.md`).
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use fastrand::Rng;
 use headwater_wal::{OpenError, check_log, layers};
 
-/// Bytes of a segment file before its log (`docs/formats.md`).
+/// Bytes of a segment file before its log (`docs/internals/formats.md`).
 const SEGMENT_HEADER_BYTES: u64 = 4096;
 /// Bytes that are written after the last record, at most.
 const GARBAGE_BYTES_MAX: usize = 400;

@@ -1,4 +1,4 @@
-//! The rules F1 to F15 of `docs/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
+//! The rules F1 to F15 of `docs/internals/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 

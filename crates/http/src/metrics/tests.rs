@@ -94,7 +94,7 @@ fn the_dashboard_and_alerts_use_only_existing_metrics() {
 
 #[test]
 fn exported_and_documented_metrics_match() {
-    let page = include_str!("../../../../docs/monitoring.md");
+    let page = include_str!("../../../../docs/operations/monitoring.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `headwater_")?.split_once('`'));
     let documented: BTreeSet<String> = rows.map(|(name, _)| format!("headwater_{name}")).collect();
     assert_eq!(documented, exported());
@@ -105,8 +105,8 @@ fn each_problem_has_an_alert_a_definition_and_a_runbook() {
     for name in ProblemKind::ALL.iter().map(|kind| kind.name()) {
         for (file, expected) in [
             (include_str!("../../../../deploy/prometheus/alerts.yml"), format!(" problem: {name}\n")),
-            (include_str!("../../../../docs/monitoring.md"), format!("| `{name}` |")),
-            (include_str!("../../../../docs/runbooks.md"), format!("`{name}`")),
+            (include_str!("../../../../docs/operations/monitoring.md"), format!("| `{name}` |")),
+            (include_str!("../../../../docs/operations/runbooks.md"), format!("`{name}`")),
         ] {
             assert!(file.contains(&expected), "{expected}");
         }

@@ -216,7 +216,7 @@ impl FeedPosition {
         self.encode(0)
     }
 
-    /// Consumers store this encoding, so it must stay readable. `docs/formats.md` describes it.
+    /// Consumers store this encoding, so it must stay readable. `docs/internals/formats.md` describes it.
     fn to_bytes(&self) -> Vec<u8> {
         self.encode(self.prefix)
     }

@@ -176,7 +176,7 @@ fn the_documented_defaults_are_those_of_the_code() {
         config
     };
     let (defaults, mut compared) = (effective(&[]), 0);
-    for row in include_str!("../../../../docs/configuration.md").lines() {
+    for row in include_str!("../../../../docs/reference/configuration.md").lines() {
         let cells = Vec::from_iter(row.split('|').map(str::trim));
         let ["", settings, default, ..] = cells[..] else { continue };
         let ["", default, ""] = Vec::from_iter(default.split('`'))[..] else { continue };
@@ -187,7 +187,7 @@ fn the_documented_defaults_are_those_of_the_code() {
             compared += 1;
         }
     }
-    assert!(compared >= 25, "only {compared} defaults found in docs/configuration.md");
+    assert!(compared >= 25, "only {compared} defaults found in docs/reference/configuration.md");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Guards that this tree is compatible with the releases 42e1fe9, f1d3f16 and be823bd. `docs/compatibility.md` states the
+//! Guards that this tree is compatible with the releases 42e1fe9, f1d3f16 and be823bd. `docs/reference/compatibility.md` states the
 //! guarantees.
 //!
 //! `scripts/test` runs them. File names refer to `tests/compat/fixtures`.

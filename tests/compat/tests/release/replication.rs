@@ -1,6 +1,6 @@
 //! Log shipping over TCP between a real node and a scripted peer that speaks protocol 1, in both roles.
 //!
-//! The peer shares no code with the nodes. Its numbers are those of `docs/formats.md`.
+//! The peer shares no code with the nodes. Its numbers are those of `docs/internals/formats.md`.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

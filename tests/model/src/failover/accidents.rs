@@ -1,4 +1,4 @@
-//! Disk accidents, and the limits of the protection against them (`docs/failover.md`).
+//! Disk accidents, and the limits of the protection against them (`docs/internals/failover.md`).
 //!
 //! The limits are stated over the real logs, never over a decision's result. An execution that exceeds one goes on,
 //! and is checked only for the properties that have no limits.

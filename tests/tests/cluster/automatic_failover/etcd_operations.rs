@@ -65,7 +65,7 @@ async fn security_settings_without_etcd_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement of several minutes: see docs/etcd.md"]
+#[ignore = "a measurement of several minutes: see docs/operations/etcd.md"]
 async fn thirty_etcd_leader_kills_cause_no_failover() {
     let mut members = Etcd::members(3);
     Etcd::start_all(&mut members).await;

@@ -9,7 +9,7 @@ const INPUTS: &str = "shards=8000 events=5 event_bytes=200 name_bytes=20 active=
 
 /// Runs the formula, and returns these of its variables.
 fn evaluate<const N: usize>(variables: [&str; N]) -> [u64; N] {
-    let manual = include_str!("../../../../docs/operations.md");
+    let manual = include_str!("../../../../docs/operations/cluster.md");
     let block = manual.split_once("## Sizing").unwrap().1.split("```").nth(1).unwrap();
     let formula = block.split_once("\n\n").unwrap().1;
     variables.map(|variable| {

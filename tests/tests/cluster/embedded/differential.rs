@@ -1,4 +1,4 @@
-//! Compares every read with the RW's, and its route with `docs/embedded.md`.
+//! Compares every read with the RW's, and its route with `docs/guides/embedded.md`.
 
 use std::cell::Cell;
 

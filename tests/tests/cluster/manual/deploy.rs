@@ -1,4 +1,4 @@
-//! The production configuration of docs/deploy.md, from an empty host to a point-in-time restore.
+//! The production configuration of docs/operations/deploy.md, from an empty host to a point-in-time restore.
 
 use headwater_protocol::status::Role;
 

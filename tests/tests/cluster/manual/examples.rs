@@ -24,23 +24,23 @@ macro_rules! scenarios {
 
 scenarios! {
     readme: "README.md",
-    quickstart: "docs/quickstart.md",
-    backup: "docs/backup.md",
-    deploy: "docs/deploy.md",
-    erase: "docs/erase.md",
-    etcd: "docs/etcd.md",
-    failover: "docs/life-of-a-failover.md",
-    feed: "docs/feed.md",
-    http: "docs/http.md",
-    postgres: "docs/postgres.md",
-    read_leases: "docs/read-leases.md",
-    retention: "docs/retention.md",
-    runbooks: "docs/runbooks.md",
-    shared_storage: "docs/shared-storage.md",
+    quickstart: "docs/guides/quickstart.md",
+    backup: "docs/operations/backup.md",
+    deploy: "docs/operations/deploy.md",
+    erase: "docs/guides/erase.md",
+    etcd: "docs/operations/etcd.md",
+    failover: "docs/internals/life-of-a-failover.md",
+    feed: "docs/guides/feed.md",
+    http: "docs/guides/http.md",
+    postgres: "docs/guides/postgres.md",
+    read_leases: "docs/operations/read-leases.md",
+    retention: "docs/guides/retention.md",
+    runbooks: "docs/operations/runbooks.md",
+    shared_storage: "docs/operations/shared-storage.md",
 }
 
 /// The `security` tests run this page.
-pub(super) const SECURITY: &str = "docs/security.md";
+pub(super) const SECURITY: &str = "docs/operations/security.md";
 
 #[test]
 fn every_page_with_commands_has_a_scenario() {

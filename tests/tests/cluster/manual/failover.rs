@@ -1,4 +1,4 @@
-//! The stops, the crash and the restarts of docs/life-of-a-failover.md.
+//! The stops, the crash and the restarts of docs/internals/life-of-a-failover.md.
 
 use headwater_protocol::Lsn;
 

@@ -80,7 +80,7 @@ fn every_page_that_the_source_names_exists() {
         let paths = words.filter_map(|word| Some(word[word.find("docs/")?..].trim_end_matches('.')));
         named.extend(paths.filter(|path| path.contains(".md")).map(|path| (path.to_owned(), file.clone())));
     }
-    assert!(named.iter().any(|(path, _)| path == "docs/postgres.md"));
+    assert!(named.iter().any(|(path, _)| path == "docs/guides/postgres.md"));
     named.retain(|(path, _)| !resolves(&root().join("README.md"), path));
     assert!(named.is_empty(), "{named:#?}");
 }

@@ -8,7 +8,7 @@ fn quoted_log_lines_exist() {
     let directories = ["rw-node", "ro-node", "wal", "rdma", "client", "crates"];
     let paths = directories.iter().flat_map(|directory| files(&root().join(directory)));
     let source = String::from_iter(paths.filter(|path| path.extension() == Some("rs".as_ref())).map(read));
-    let page = read("docs/troubleshooting.md");
+    let page = read("docs/operations/troubleshooting.md");
     let (_, tables) = page.split_once("## Log lines").unwrap();
     let first_cells = tables.lines().filter_map(|row| row.split('|').nth(1));
     let mut lines = Vec::from_iter(first_cells.flat_map(inline_code));

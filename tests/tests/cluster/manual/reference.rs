@@ -25,7 +25,7 @@ fn mentions(page: &str, name: &str) -> bool {
 
 #[test]
 fn the_documented_settings_are_those_of_the_nodes() {
-    let page = read("docs/configuration.md");
+    let page = read("docs/reference/configuration.md");
     let tabulated =
         Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()));
     assert!(tabulated.contains(&"listen"));
@@ -45,10 +45,10 @@ fn every_command_and_option_is_documented() {
         let nested = subcommands.iter().flat_map(|name| names(&[command, &[name]].concat())).collect();
         [nested, subcommands, listed(command, "Options:")].concat()
     }
-    let (page, mut names) = (read("docs/cli.md"), names(&["headwater"]));
+    let (page, mut names) = (read("docs/reference/cli.md"), names(&["headwater"]));
     assert!(names.iter().any(|name| name == "--force"), "{names:?}");
     names.retain(|name| !mentions(&page, name));
-    assert!(names.is_empty(), "docs/cli.md lacks {names:?}");
+    assert!(names.is_empty(), "docs/reference/cli.md lacks {names:?}");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn the_long_help_names_every_pinned_json_field() {
         let json = help.split_once("\nJSON output:\n").map_or("", |(_, json)| json);
         let named = Vec::from_iter(json.split(|c: char| !c.is_alphanumeric() && c != '_'));
         let paths = lines.lines().filter_map(|line| line.strip_prefix("$.")?.split(':').next());
-        // docs/cli.md describes the error object, and `demo` refers to the help of `import`.
+        // docs/reference/cli.md describes the error object, and `demo` refers to the help of `import`.
         for path in paths.filter(|path| !path.starts_with("error.") && !path.starts_with("import.")) {
             checked += 1;
             if !path.split('.').all(|field| named.contains(&field.trim_end_matches("[]"))) {

@@ -1,4 +1,4 @@
-//! Runs every command of docs/security.md in order, with free ports in place of the page's.
+//! Runs every command of docs/operations/security.md in order, with free ports in place of the page's.
 
 use std::process::Child;
 
@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../../docs/security.md");
+const PAGE: &str = include_str!("../../../../docs/operations/security.md");
 
 /// A command that the page runs in the background. A failing test shows its log.
 struct Job {

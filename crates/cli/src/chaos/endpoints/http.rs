@@ -1,4 +1,4 @@
-//! A client of the HTTP API. It classifies outcomes as `docs/http.md` tells users to.
+//! A client of the HTTP API. It classifies outcomes as `docs/guides/http.md` tells users to.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A client of the PostgreSQL endpoint. It classifies outcomes as `docs/postgres.md` tells users to.
+//! A client of the PostgreSQL endpoint. It classifies outcomes as `docs/guides/postgres.md` tells users to.
 
 use std::collections::{HashMap, hash_map};
 use std::io;

@@ -102,7 +102,7 @@ impl Cluster {
         is_in_doubt && faults.len() > 1 && faults.iter().any(|fault| fault.ends_a_node())
     }
 
-    /// The availability that `docs/failover.md` and `docs/etcd.md` promise.
+    /// The availability that `docs/internals/failover.md` and `docs/operations/etcd.md` promise.
     fn must_be_available(&self, rw: usize, faults: &[Fault]) -> bool {
         let replicas = usize::from(self.commit.replicas());
         let is_running = |process| kernel::state(process) == ProcessState::Running;
