@@ -1,4 +1,4 @@
-//! Views: consistent reads of state that the application derives from the log. `docs/guides/views.md` has the V rules.
+//! Views: consistent reads of state that the application derives from the log. `docs/internals/rules.md` has the V rules.
 //!
 //! ```text
 //! node -> follower -> changes -> the view's thread -> state <- reads, once `progress` allows them

@@ -1,4 +1,4 @@
-//! Schedules the passes that enforce the retention policies. `docs/guides/retention.md` has the T rules.
+//! Schedules the passes that enforce the retention policies. `docs/internals/rules.md` has the T rules.
 
 mod clock;
 mod pass;

@@ -1,4 +1,4 @@
-//! A node's history files, or *layers*: the entries that it has evicted from memory. `docs/operations/history.md` has the H rules.
+//! A node's history files, or *layers*: the entries that it has evicted from memory. `docs/internals/rules.md` has the H rules.
 //!
 //! The listing of the directory `history` is the only manifest. A checkpoint states just the LSN up to which it needs
 //! layers, and any layers of that range will do (H3). Each node therefore writes and compacts them at its own pace.

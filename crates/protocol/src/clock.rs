@@ -1,4 +1,4 @@
-//! What a node knows about the time by which entries expire. See rule T5 in `docs/guides/retention.md`.
+//! What a node knows about the time by which entries expire. See rule T5 in `docs/internals/rules.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The feed: the changes under a prefix, in commit order. `docs/guides/feed.md` has its O rules.
+//! The feed: the changes under a prefix, in commit order. `docs/internals/rules.md` has its O rules.
 
 pub(crate) mod codec;
 mod position;

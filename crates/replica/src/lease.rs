@@ -1,4 +1,4 @@
-//! The RO's read lease on one link. `docs/operations/read-leases.md` lists the rules.
+//! The RO's read lease on one link. `docs/internals/rules.md` lists the rules.
 //!
 //! The apply pipeline fills the [`table`], the follower thread runs the [`requester`], and reads use both.
 //!

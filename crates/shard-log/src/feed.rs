@@ -1,4 +1,4 @@
-//! Reads the changes under a prefix in commit order. `docs/guides/feed.md` has the O rules.
+//! Reads the changes under a prefix in commit order. `docs/internals/rules.md` has the O rules.
 //!
 //! A [`Reader`] has two sources. The WAL has every recent change in order, but those of all prefixes. The state is ordered by
 //! shard and lacks what was removed; a [`Window`] sorts the changes that it has of an LSN range. The reader takes the cheaper

@@ -1,4 +1,4 @@
-//! Finds the entries that a retention policy removes. `docs/guides/retention.md` has the T rules.
+//! Finds the entries that a retention policy removes. `docs/internals/rules.md` has the T rules.
 //!
 //! T2: a cut is derived from one instant of its shard. Later appends and truncates only move the right cut further, so it
 //! can be applied at any time before the shard's tombstone expires.

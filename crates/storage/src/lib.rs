@@ -2,7 +2,7 @@
 //! everything that writes checkpoints and history files, or *layers*.
 //!
 //! `headwater-wal` has the work that needs only the disk. This crate adds what needs the network: copying layers between
-//! nodes and from the archive (H7 and H8 in `docs/operations/history.md`), with the messages of
+//! nodes and from the archive (H7 and H8 in `docs/internals/rules.md`), with the messages of
 //! [`headwater_protocol::replication::layers`].
 //!
 //! | Thread | Job | Sleeps on |

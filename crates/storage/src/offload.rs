@@ -1,6 +1,6 @@
 //! Shared storage: lets a node's store read the archive, and keeps its files within `offload_above`.
 //!
-//! `docs/operations/shared-storage.md` has the A rules.
+//! `docs/internals/rules.md` has the A rules.
 
 mod client;
 mod pass;

@@ -1,4 +1,4 @@
-//! Read leases on the RW: the ROs that commits must wait for. `docs/operations/read-leases.md` lists the rules.
+//! Read leases on the RW: the ROs that commits must wait for. `docs/internals/rules.md` lists the rules.
 //!
 //! [`ReadLeases`] is updated under the commit lock, so no grant overlaps a batch that is visible but not yet
 //! published (L4). It never touches a link: it reads progress regions, and shippers send its decisions.

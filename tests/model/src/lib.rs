@@ -9,7 +9,7 @@
 //! | [`leader_lease`] | the etcd leader key: outages, lost data and evictions | E3 |
 //! | [`read_leases`] | strong reads without a fetch | L1 to L12 |
 //!
-//! The F rules are in `docs/internals/failover.md`, the L rules in `docs/operations/read-leases.md`, and the others in
+//! The F rules are in `docs/internals/failover.md`, the L rules in `docs/internals/rules.md`, and the others in
 //! `docs/internals/architecture.md`. The modules state what they do not cover.
 //!
 //! The models compare the nodes with one abstract log, in which every operation is atomic. Each model has a

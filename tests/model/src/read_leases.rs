@@ -1,4 +1,4 @@
-//! Strong reads under a read lease (L1 to L12 of `docs/operations/read-leases.md`).
+//! Strong reads under a read lease (L1 to L12 of `docs/internals/rules.md`).
 //!
 //! One RW, one RO outside the commit quorum, and one read that can arrive in any state. The read is stale if it misses a record of its
 //! shard that was visible on an RW when it arrived. Each shared word travels independently, with any delay. Any step can be delayed

@@ -1,4 +1,4 @@
-//! `headwater erase`, rules X1 to X4 of `docs/guides/erase.md`.
+//! `headwater erase`, rules X1 to X4 of `docs/internals/rules.md`.
 
 use std::collections::HashSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The feed, rules O1 to O6 of `docs/guides/feed.md`.
+//! The feed, rules O1 to O6 of `docs/internals/rules.md`.
 
 mod faults;
 mod starts;

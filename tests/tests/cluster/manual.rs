@@ -18,7 +18,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-fn pages(directory: &str) -> impl Iterator<Item = PathBuf> {
+fn pages(directory: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
 }
@@ -32,9 +32,15 @@ fn files(path: &Path) -> Vec<PathBuf> {
     children.filter(|child| child.file_stem().unwrap() != "tests").flat_map(|child| files(&child)).collect()
 }
 
-/// The README and the pages under `docs`.
+/// The pages in the directories under `docs`.
+fn topics() -> impl Iterator<Item = PathBuf> {
+    let directories = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    directories.filter(|path| path.is_dir()).flat_map(pages)
+}
+
+/// The README and all pages under `docs`.
 fn manual() -> impl Iterator<Item = PathBuf> {
-    pages("docs").chain([root().join("README.md")])
+    topics().chain(pages("docs")).chain([root().join("README.md")])
 }
 
 /// Reads a file, relative to the repository.

@@ -1,4 +1,4 @@
-//! Shared storage, rules A1 to A7 of `docs/operations/shared-storage.md`.
+//! Shared storage, rules A1 to A7 of `docs/internals/rules.md`.
 
 mod branches;
 mod bucket;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::{files, pages, read, root};
+use super::{files, pages, read, root, topics};
 
 fn links(markdown: &str) -> Vec<String> {
     let targets = Parser::new_ext(markdown, Options::ENABLE_TABLES).filter_map(|event| match event {
@@ -45,7 +45,7 @@ fn resolves(page: &Path, link: &str) -> bool {
 #[test]
 fn every_link_resolves() {
     let mut broken = Vec::new();
-    for page in pages(".").chain(pages("docs")).chain(pages("benches")) {
+    for page in pages(".").chain(pages("docs")).chain(topics()).chain(pages("benches")) {
         let links = links(&read(&page)).into_iter().filter(|link| !resolves(&page, link));
         broken.extend(links.map(|link| format!("{}: {link}", page.display())));
     }
@@ -53,9 +53,12 @@ fn every_link_resolves() {
 }
 
 #[test]
-fn the_readme_links_every_page() {
-    let linked = Vec::from_iter(links(&read("README.md")).iter().map(|link| root().join(link)));
-    let missing = Vec::from_iter(pages("docs").filter(|page| !linked.contains(page)));
+fn the_index_links_every_page() {
+    assert!(links(&read("README.md")).contains(&"docs/README.md".to_owned()));
+    let linked = links(&read("docs/README.md"));
+    let linked = Vec::from_iter(linked.iter().map(|link| root().join("docs").join(link)));
+    assert!(topics().any(|page| page.ends_with("guides/quickstart.md")));
+    let missing = Vec::from_iter(topics().filter(|page| !linked.contains(page)));
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
