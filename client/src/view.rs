@@ -119,7 +119,8 @@ impl<S: 'static> View<S> {
         ViewGuard::new(self.running.shared.try_read(consistency)?)
     }
 
-    /// Like [`View::read`], for a plain thread. The view's runtime must be running. In an async task, it panics.
+    /// Like [`View::read`], for a plain thread. The view's runtime must be running. In an async task, it panics
+    /// if it has to wait.
     pub fn blocking_read(&self, consistency: Consistency) -> Result<ViewGuard<S>, ViewError> {
         self.try_read(consistency)
             .map_or_else(|| self.running.shared.runtime.block_on(self.read(consistency)), Ok)

@@ -163,11 +163,8 @@ impl<S: Service> Session<S> {
             }
             Ok((Message::Sync(consistency, floor), deadline_ms)) => {
                 let deadline = self.limits.deadline(arrival, deadline_ms);
-                match self.syncs.mark_now(if let Consistency::AtLeast(lsn) = consistency {
-                    lsn.max(floor)
-                } else {
-                    floor
-                }) {
+                let floor = if let Consistency::AtLeast(lsn) = consistency { lsn.max(floor) } else { floor };
+                match self.syncs.mark_now(floor) {
                     Some(mark) => self.push_small(id, mark),
                     None => self
                         .syncs
