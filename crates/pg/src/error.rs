@@ -128,7 +128,7 @@ impl SqlError {
     /// Something that PostgreSQL takes and Headwater does not.
     pub(crate) fn unsupported(what: impl Into<String>) -> SqlError {
         SqlError::new(sqlstate::NOT_SUPPORTED, what)
-            .hint("Headwater supports a subset of SQL; docs/guides/postgres.md lists the statements.")
+            .hint("Headwater supports a subset of SQL; docs/reference/sql.md lists the statements.")
     }
 
     /// Another transaction changed `what`.

@@ -2,7 +2,7 @@
 //!
 //! There is no planner. A statement is parsed (`parse`), matched to a supported form (`statement`), and
 //! executed (`execute`) in a `transaction`, which buffers its writes for one atomic commit.
-//! `docs/guides/postgres.md` describes the results. The crate calls the node through [`headwater_node::Current`],
+//! `docs/reference/sql.md` describes the results. The crate calls the node through [`headwater_node::Current`],
 //! and knows neither the log nor the role.
 //!
 //! # Invariants
@@ -15,7 +15,7 @@
 //!
 //! # Minor differences from PostgreSQL
 //!
-//! `docs/guides/postgres.md` lists the major ones.
+//! `docs/reference/sql.md` lists the major ones.
 //!
 //! - In a table definition, `varchar` means `text`. The primary key is always named `TABLE_pkey`.
 //! - `AUTHORIZATION` only names a schema.
