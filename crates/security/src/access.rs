@@ -26,7 +26,7 @@ pub struct Access {
 pub(crate) struct Tracked {
     open: Vec<Weak<Access>>,
     generation: u64,
-    /// Those that failed the last check.
+    /// The accesses that failed the last check.
     outdated: Vec<Weak<Access>>,
 }
 
@@ -89,8 +89,9 @@ impl Users {
         access
     }
 
-    /// Reloads the users if they have changed, and revokes the access that they granted neither now nor at the previous
-    /// call: a file that is rewritten in place is empty for a moment. It can block.
+    /// Reloads the users if they have changed, and revokes each access that fails both this check and the
+    /// previous one. One failure is not enough, because a file that is rewritten in place is briefly empty.
+    /// This call can block.
     pub fn revoke_outdated(&self) {
         let (generation, mut tracked) = (self.generation(), self.tracked.lock());
         let has_changed = std::mem::replace(&mut tracked.generation, generation) != generation;

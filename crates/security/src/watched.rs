@@ -23,7 +23,7 @@ pub(crate) struct Watched<T> {
 
 struct Seen<T> {
     value: Arc<T>,
-    /// Of the files when `value` was read.
+    /// The files' stamps when `value` was read.
     stamps: Vec<Option<Stamp>>,
     /// Why the latest reload failed.
     error: Option<SecurityError>,

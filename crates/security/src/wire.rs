@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::Connection;
 
-/// Bytes taken from the socket at once: a whole record of TLS, which it could not decrypt in parts.
-const TAKEN_BYTES: usize = 18 << 10;
+/// The size of one socket read. It fits a full TLS record, which can only be decrypted once it is complete.
+const READ_BYTES: usize = 18 << 10;
 
 type Receive = fn(&TcpStream, &mut [u8]) -> io::Result<usize>;
 
@@ -19,14 +19,27 @@ pub struct Wire {
     access: Option<Arc<crate::Access>>,
 }
 
-/// - Locked in this order: `taken` by who reads, `sending` by who writes; then `connection`, for no longer than it takes to encrypt or decrypt.
-///   So neither waits for the other while the network does.
+/// The TLS state that a reader and the writers share.
+///
+/// # Lock order
+///
+/// A reader locks `incoming`, then `connection`. A writer locks `outgoing`, then `connection`. No thread
+/// holds both `incoming` and `outgoing`.
+///
+/// # Invariants
+///
+/// - `connection` is never held during socket I/O. So a blocked read does not block a write, or vice versa.
+/// - A reader holds `incoming` from the socket read through decryption, so records are decrypted in the order
+///   in which they arrived.
+/// - A writer holds `outgoing` from encryption through the socket write, so records are sent in the order in
+///   which they were encrypted, and never interleave.
+/// - Only writers send. A TLS message that a read queues, such as a key update, goes out with the next write.
 struct Tls {
     connection: Mutex<Connection>,
-    /// Taken from the socket and not decrypted yet.
-    taken: Mutex<Vec<u8>>,
-    /// Encrypted, on its way to the socket; empty unless locked.
-    sending: Mutex<Vec<u8>>,
+    /// Ciphertext that was read from the socket and not yet passed to `connection`.
+    incoming: Mutex<Vec<u8>>,
+    /// Ciphertext that is being written to the socket. Empty whenever it is unlocked.
+    outgoing: Mutex<Vec<u8>>,
 }
 
 impl From<TcpStream> for Wire {
@@ -59,12 +72,15 @@ impl Wire {
         self.access.clone()
     }
 
-    /// Goes on by a connection of TLS that is past its handshake.
+    /// Wraps a TLS connection that has completed its handshake.
     pub(crate) fn encrypted(socket: impl Into<Arc<TcpStream>>, mut connection: Connection) -> Wire {
-        // What is written goes to the socket before the call returns.
+        // rustls must accept a write of any size. `Tls::write` drains its buffer before it returns.
         connection.set_buffer_limit(None);
-        let (taken, sending) = Default::default();
-        Wire::new(socket.into(), Some(Box::new(Tls { connection: Mutex::new(connection), taken, sending })))
+        let (incoming, outgoing) = Default::default();
+        Wire::new(
+            socket.into(),
+            Some(Box::new(Tls { connection: Mutex::new(connection), incoming, outgoing })),
+        )
     }
 
     /// The underlying socket, for setting timeouts or polling.
@@ -141,43 +157,45 @@ impl Write for Wire {
 
 impl Tls {
     fn read(&self, socket: &TcpStream, buffer: &mut [u8], receive: Receive) -> io::Result<usize> {
-        let mut taken = self.taken.lock();
+        let mut incoming = self.incoming.lock();
         loop {
-            if let Some(read) = self.decrypt(&mut taken, buffer)? {
+            if let Some(read) = self.decrypt(&mut incoming, buffer)? {
                 return Ok(read);
             }
-            let before = taken.len();
-            taken.resize(before + TAKEN_BYTES, 0);
-            let more = receive(socket, &mut taken[before..]);
-            taken.truncate(before + *more.as_ref().unwrap_or(&0));
+            let before = incoming.len();
+            incoming.resize(before + READ_BYTES, 0);
+            let more = receive(socket, &mut incoming[before..]);
+            incoming.truncate(before + *more.as_ref().unwrap_or(&0));
             if more? == 0 {
                 return Ok(0);
             }
         }
     }
 
-    /// What is there to be read; none if more must come first.
-    fn decrypt(&self, taken: &mut Vec<u8>, buffer: &mut [u8]) -> io::Result<Option<usize>> {
+    /// Decrypts into `buffer`, and returns the number of bytes. `None` if more ciphertext is needed.
+    fn decrypt(&self, incoming: &mut Vec<u8>, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         let mut connection = self.connection.lock();
         loop {
             match connection.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read.map(Some),
             }
-            if taken.is_empty() {
+            if incoming.is_empty() {
                 return Ok(None);
             }
-            let used = connection.read_tls(&mut &taken[..])?;
-            taken.drain(..used);
+            let used = connection.read_tls(&mut &incoming[..])?;
+            incoming.drain(..used);
             connection
                 .process_new_packets()
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }
     }
 
-    /// Writes all of it: what is encrypted in part could not be gone on with.
+    /// Encrypts and sends all of `parts`. There are no short writes, because encrypted data cannot be handed
+    /// back to the caller. After an error, even a timeout, the unsent ciphertext is lost and the connection
+    /// must be closed.
     fn write(&self, mut socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut sending = self.sending.lock();
+        let mut outgoing = self.outgoing.lock();
         let mut written = 0;
         {
             let mut connection = self.connection.lock();
@@ -186,11 +204,11 @@ impl Tls {
                 written += part.len();
             }
             while connection.wants_write() {
-                connection.write_tls(&mut *sending)?;
+                connection.write_tls(&mut *outgoing)?;
             }
         }
-        let sent = socket.write_all(&sending);
-        sending.clear();
+        let sent = socket.write_all(&outgoing);
+        outgoing.clear();
         sent.map(|()| written)
     }
 }
@@ -268,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Both sides write more than sockets hold, before either could have read it, and every byte comes in order.
+    /// Both sides write more than the socket buffers hold, so this deadlocks if a blocked write blocks reads.
     #[test]
     fn one_thread_reads_while_another_writes() {
         const BYTES: usize = 8 << 20;

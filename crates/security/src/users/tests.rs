@@ -4,7 +4,7 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 
 use super::*;
 
-/// The exchange with a client that was written elsewhere.
+/// Authenticates with an independent SCRAM client implementation.
 fn log_in(users: &Users, name: &str, secret: &str) -> Result<Principal, WrongSecret> {
     let mut client = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
     let (server_first, challenge) = users.challenge(name, client.message())?;
@@ -35,7 +35,7 @@ fn only_the_right_secret_authenticates() {
     }
 }
 
-/// Whoever asks for many names learns nothing of who is listed.
+/// A client must not be able to find out which user names exist.
 #[test]
 fn an_unknown_user_is_challenged_like_a_known_one() {
     let dir = tempfile::tempdir().unwrap();
