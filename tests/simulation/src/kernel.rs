@@ -27,32 +27,33 @@ pub(crate) use raw::{end_after, exit, fix_addresses};
 pub(crate) use scheduler::ProcessState;
 pub(crate) use trap::outside;
 
-/// The process ends with this when everybody waits for ever.
+/// The exit code after a deadlock: all threads are blocked, and no timeout or packet is pending.
 pub(crate) const EXIT_STUCK: i32 = 3;
 
-/// Puts this process, which has one thread yet, into a world drawn from `seed`. `trace`: where to write down what everybody asks of the kernel.
+/// Starts simulating this process, which must still be single-threaded. `seed` determines every random
+/// choice. `trace` receives a line for each system call and thread switch.
 pub(crate) fn begin(seed: u64, trace: Option<File>) {
     scheduler::begin(seed, trace);
     trap::install();
 }
 
-/// Gives every host a disk, under this folder.
+/// Sets the directory that holds the hosts' disks.
 pub(crate) fn set_disks(root: &Path) {
     outside(|| world().disks.set_root(root));
 }
 
-/// Where a host's disk is.
+/// The directory that is a host's disk.
 pub(crate) fn disk(host: usize) -> PathBuf {
     outside(|| world().disks.folder(host))
 }
 
-/// Starts a process on a host. Gives its number.
+/// Starts a process on a host, and returns its index.
 pub(crate) fn start(host: usize, program: impl FnOnce() + Send + 'static) -> usize {
     let process = outside(|| {
-        let mut look = world();
-        look.processes.push(Process { host, state: ProcessState::Running });
-        let process = look.processes.len() - 1;
-        look.founded = Some(process);
+        let mut guard = world();
+        guard.processes.push(Process { host, state: ProcessState::Running });
+        let process = guard.processes.len() - 1;
+        guard.new_process = Some(process);
         process
     });
     let runs = move || {
@@ -68,28 +69,28 @@ pub(crate) fn state(process: usize) -> ProcessState {
     outside(|| world().processes[process].state)
 }
 
-/// Kills a process at whatever it is doing.
+/// Kills a process immediately, like SIGKILL.
 pub(crate) fn kill(process: usize) {
     outside(|| {
-        let mut look = world();
-        if look.is_alive(process) {
-            look.end_process(process, None);
+        let mut guard = world();
+        if guard.is_alive(process) {
+            guard.end_process(process, None);
         }
     });
 }
 
-/// Stops a process where it is, or lets it go on.
+/// Pauses or resumes a process.
 pub(crate) fn set_paused(process: usize, is_paused: bool) {
     outside(|| {
-        let mut look = world();
-        if look.is_alive(process) {
-            look.processes[process].state =
+        let mut guard = world();
+        if guard.is_alive(process) {
+            guard.processes[process].state =
                 if is_paused { ProcessState::Paused } else { ProcessState::Running };
         }
     });
 }
 
-/// Switches a host off, whose processes were killed: what was not flushed is lost, or not.
+/// Cuts a host's power: a random part of its unflushed changes is lost. Kill its processes first.
 pub(crate) fn lose_power(host: usize) {
     outside(|| world().lose_power(host));
 }
@@ -115,8 +116,8 @@ pub(crate) fn is_linked(a: usize, b: usize) -> bool {
     outside(|| world().network.links.are_open(a, b))
 }
 
-/// Kills the process on `host` that attempts a file operation after so many others, or cancels that. Creating a file
-/// and writing or flushing its data do not count.
+/// Lets `after` file operations on `host` pass, and kills the process that attempts the next. `None` cancels
+/// this. Creating a file and writing or flushing its data do not count.
 pub(crate) fn kill_at_file_operation(host: usize, after: Option<u32>) {
     outside(|| world().disks.kill_after[host] = after);
 }
@@ -131,20 +132,20 @@ pub(crate) fn set_packet_loss(is_on: bool) {
     outside(|| world().network.loses_packets = is_on);
 }
 
-/// Changes what is wrong with a host's disk.
+/// Sets the injected faults of a host's disk.
 pub(crate) fn set_disk_faults(host: usize, faults: Faults) {
     outside(|| *world().disks.faults(host) = faults);
 }
 
-/// Sets a host's time of day off by so much, ns.
+/// Sets the offset of a host's wall clock.
 pub(crate) fn set_clock_off_by(host: usize, ns: i64) {
     clock::set_off_by(host, ns);
 }
 
-/// What has happened so far, as one number; and how many calls that were.
+/// A hash of the run so far, and its number of system calls.
 pub(crate) fn digest() -> (u64, u64) {
     outside(|| {
-        let look = world();
-        (look.digest, look.calls)
+        let guard = world();
+        (guard.digest, guard.calls)
     })
 }

@@ -71,7 +71,7 @@ impl Plan {
 pub(crate) fn main() -> ExitCode {
     let args = Args::parse();
     let Some(seed) = args.seed else { return campaign::run(&args) };
-    if !is_the_same_each_time() {
+    if !ensure_reproducible() {
         return ExitCode::FAILURE;
     }
     kernel::end_after(SEED_MAX);
@@ -86,9 +86,9 @@ pub(crate) fn main() -> ExitCode {
     kernel::set_disks(Path::new("disks"));
     (1..=scenario::NODES_MAX)
         .for_each(|host| std::fs::create_dir(kernel::disk(host)).expect("cannot create a directory"));
-    // What this thread drew by chance so far was drawn from outside.
-    let lives = std::thread::spawn(move || live(seed, args.plan));
-    let outcome = lives.join().expect("the scenario does not panic");
+    // Use a new thread, because this one's thread-local random state was seeded outside the simulation.
+    let scenario_thread = std::thread::spawn(move || run_seed(seed, args.plan));
+    let outcome = scenario_thread.join().expect("the scenario does not panic");
     kernel::outside(|| {
         println!("{}", serde_json::to_string(&outcome).expect("an outcome is JSON"));
         drop(dir);
@@ -96,9 +96,10 @@ pub(crate) fn main() -> ExitCode {
     })
 }
 
-fn live(seed: u64, plan: Plan) -> scenario::Outcome {
+fn run_seed(seed: u64, plan: Plan) -> scenario::Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // One listener for signals serves all runtimes of a process: it must not be a node's that ends.
+    // All tokio runtimes in a process share one signal pipe. Create it here, so that no node's exit closes
+    // it.
     let listened = runtime.block_on(async { terminated().map(drop) });
     listened.expect("cannot install signal handlers");
     let mut outcome = runtime.block_on(scenario::run(seed, plan));
@@ -108,8 +109,9 @@ fn live(seed: u64, plan: Plan) -> scenario::Outcome {
     outcome
 }
 
-/// Addresses, and what the C library makes of its surroundings, are the same for each process from here on; the process begins anew for that.
-fn is_the_same_each_time() -> bool {
+/// Re-executes the process once, with fixed addresses and a fixed environment, so that runs are reproducible.
+/// Returns `true` in the new process, and `false` if `exec` fails.
+fn ensure_reproducible() -> bool {
     const MARK: &str = "SIMULATED";
     if std::env::var_os(MARK).is_some() {
         return true;

@@ -12,15 +12,15 @@ use tempfile::NamedTempFile;
 /// The accidents that only seeds from 6000 on inject.
 const RECONFIGURATIONS: [&str; 2] = ["non-voter", "commit-mode-change"];
 
-/// Runs `simulate`; gives whether all was right, and what it printed.
+/// Runs `simulate`. Returns whether it succeeded, and its output.
 fn simulate(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
-/// So many, or as many as `SEEDS` says.
+/// Runs 40 seeds, or the number in the environment variable `SEEDS`.
 #[test]
-fn clusters_keep_their_promises() {
+fn clusters_stay_linearizable_and_recover_from_faults() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "40".into());
     let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3", "--accidents", "1"]);
     println!("{said}");

@@ -5,17 +5,18 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use libc::clockid_t;
 
-/// Since the world began, ns.
+/// The time since the start of the simulation, in ns.
 static NOW: AtomicU64 = AtomicU64::new(0);
-/// What a host's time of day is off by, ns.
+/// The offset of each host's wall clock, in ns.
 static OFF_BY: [AtomicI64; HOSTS_MAX] = [const { AtomicI64::new(0) }; HOSTS_MAX];
-/// Hosts that a world can have.
+/// The maximum number of hosts.
 pub(crate) const HOSTS_MAX: usize = 16;
-/// When the world begins: 2026-01-01.
+/// The wall clock time at the start of the simulation: 2026-01-01.
 const BEGINNING: u64 = 1_767_225_600 * 1_000_000_000;
-/// How long the machines had been up by then: other clocks than that of the day do not begin at 0.
+/// The uptime of host 0 at the start of the simulation, so that monotonic clocks do not start at 0.
 const UP: u64 = 1_000_000_000_000;
-/// What it takes to read a clock, ns: so no two readings are the same, and who waits by reading it does not wait for ever.
+/// The time that a clock read takes, in ns. It makes readings distinct, and lets a busy-wait on the clock
+/// end.
 const READING: u64 = 40;
 
 thread_local! {
@@ -36,17 +37,17 @@ pub(crate) fn now() -> u64 {
     NOW.load(Ordering::Relaxed)
 }
 
-/// Lets some time go by, ns.
+/// Advances the time by `by` ns.
 pub(crate) fn advance(by: u64) {
     NOW.fetch_add(by, Ordering::Relaxed);
 }
 
-/// Has it be as late as that, at least.
+/// Advances the time to `time`, unless it is already later.
 pub(crate) fn advance_to(time: u64) {
     NOW.fetch_max(time, Ordering::Relaxed);
 }
 
-/// Sets a host's time of day off by so much, ns.
+/// Sets the offset of a host's wall clock.
 pub(crate) fn set_off_by(host: usize, ns: i64) {
     OFF_BY[host].store(ns, Ordering::Relaxed);
 }
@@ -61,19 +62,19 @@ pub(crate) fn set_readings_free(are_free: bool) {
     ARE_READINGS_FREE.set(are_free);
 }
 
-/// What a clock of this thread's host shows, ns.
+/// Reads a clock of this thread's host, in ns.
 pub(crate) fn read(clock: clockid_t) -> u64 {
     advance(if ARE_READINGS_FREE.get() { 0 } else { READING });
     now() + ahead(clock)
 }
 
-/// By how much a clock of this thread's host is ahead of the world's.
+/// The offset of a clock of this thread's host from the simulation's time, in ns.
 pub(crate) fn ahead(clock: clockid_t) -> u64 {
     match clock {
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
             BEGINNING.saturating_add_signed(OFF_BY[host()].load(Ordering::Relaxed))
         }
-        // Hosts were not switched on together.
+        // Each host has a different uptime.
         _ => UP * (1 + host() as u64),
     }
 }

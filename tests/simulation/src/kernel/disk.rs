@@ -16,24 +16,25 @@ use super::clock::HOSTS_MAX;
 use super::raw;
 use super::scheduler::World;
 
-/// What a disk writes as one piece, bytes.
+/// The unit that a disk writes atomically, in bytes.
 const SECTOR: u64 = 512;
 
-/// Every host's disk: the folder named after it.
+/// The disks of all hosts. Each is a directory named after its host's index.
 #[derive(Default)]
 pub(crate) struct Disks {
-    /// Where the folders are, as processes know it, and really: a temporary folder's name is another one each time.
+    /// The parent of those directories, as the simulated processes see it. Unlike `real_root`, which is in a
+    /// temporary directory, it is the same in every run.
     root: PathBuf,
     real_root: PathBuf,
-    /// Changes of bytes that are not flushed, the oldest first, by inode.
+    /// The unflushed writes by inode, oldest first.
     bytes: HashMap<u64, Vec<Overwritten>>,
-    /// Changes of names that are not flushed, the oldest first.
+    /// The unflushed directory changes, oldest first.
     names: Vec<Renamed>,
-    /// What a flush takes, ns, by host: at least, and how much more at most.
+    /// The flush latency by host, in ns: the minimum, and the maximum random addition.
     pub(crate) flush: [(u64, u64); HOSTS_MAX],
-    /// Changes so far: each has a number, by which a flush knows those that came before it.
+    /// The sequence number of the latest change. A flush covers the changes up to the number at its start.
     changes: u64,
-    /// Names of files that would be gone.
+    /// The counter that names the preserved copies of deleted and replaced files.
     kept: u64,
     faults: HashMap<usize, Faults>,
     /// By host: how many more file operations may start before one kills its process.
@@ -42,35 +43,35 @@ pub(crate) struct Disks {
     pub(crate) kills: u32,
 }
 
-/// What is wrong with a disk.
+/// The injected faults of a disk.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Faults {
-    /// There is no room for anything more.
+    /// The disk has no free space.
     pub(crate) is_full: bool,
     /// The next flush fails.
     pub(crate) fails_to_flush: bool,
     /// Each flush takes this much longer.
     pub(crate) flush_delay: Duration,
-    /// No flush ends.
+    /// Flushes block for as long as this is set.
     pub(crate) hangs: bool,
 }
 
-/// What was there before a write.
+/// The undo record of a write.
 struct Overwritten {
     change: u64,
     at: u64,
     bytes: Vec<u8>,
-    /// The file's size then.
+    /// The file's size before the write.
     size: u64,
 }
 
 struct Renamed {
     change: u64,
-    /// The folder whose flush makes it durable.
+    /// The directory whose flush makes this change durable.
     folder: PathBuf,
     from: Option<PathBuf>,
     to: Option<PathBuf>,
-    /// What was at `to`, or at `from` if there is no `to`, under a name of ours.
+    /// A hard link to the file that was at `to`, or at `from` if there is no `to`.
     before: Option<PathBuf>,
     /// The files at `from` and `to` have swapped names.
     is_exchange: bool,
@@ -84,7 +85,7 @@ impl Disks {
     pub(crate) fn new(chance: &mut Rng) -> Disks {
         // The log is still written in whole blocks. Undoing a write takes unaligned reads, which direct I/O rejects.
         headwater_wal::turn_direct_io_off();
-        // An RO's may be the slower one: then it has not flushed yet what was published long ago.
+        // An RO may get a slower disk than the RW, so that its flushes lag far behind the commit LSN.
         let flush = [(); HOSTS_MAX].map(|()| [(20_000, 400_000), (1_000_000, 10_000_000)][chance.usize(..2)]);
         Disks { flush, ..Disks::default() }
     }
@@ -94,7 +95,7 @@ impl Disks {
         self.real_root = fs::canonicalize(root).expect("the directory exists");
     }
 
-    /// The disk of a host.
+    /// The directory that is a host's disk.
     pub(crate) fn folder(&self, host: usize) -> PathBuf {
         self.root.join(host.to_string())
     }
@@ -117,13 +118,13 @@ impl Disks {
         !self.root.as_os_str().is_empty() && path.starts_with(&self.root)
     }
 
-    /// The path of an open file, if it is one of ours.
+    /// The path of an open file, if it is on a simulated disk.
     fn path(&self, fd: c_int) -> Option<PathBuf> {
         let path = fs::read_link(format!("/proc/self/fd/{fd}")).ok()?;
         Some(self.root.join(path.strip_prefix(&self.real_root).ok()?))
     }
 
-    /// Whether a file is one of a host's disk, and not of memory.
+    /// Whether a file is on a simulated disk, unlike a shared memory file for example.
     pub(crate) fn is_on_disk(&self, fd: c_int) -> bool {
         self.path(fd).is_some()
     }
@@ -132,7 +133,7 @@ impl Disks {
         self.faults.entry(host).or_default()
     }
 
-    /// Keeps a file that is about to lose its name.
+    /// Preserves a file that is about to be deleted or replaced, and returns the new hard link.
     fn keep(&mut self, path: &CStr) -> Option<PathBuf> {
         let kept = self.next_kept();
         (raw::link(path, &kept) == 0).then_some(kept)
@@ -150,7 +151,8 @@ impl Disks {
         });
     }
 
-    /// A file is opened, and perhaps made. Gives how it is opened really: what is there before a write has to be read.
+    /// Records the creation of a file, if this `open` causes one. Returns the flags for the real call:
+    /// write-only becomes read-write, because undo records need the previous contents.
     pub(crate) fn opens(&mut self, path: &CStr, flags: c_int) -> c_int {
         let at = path_of(path);
         if !self.is_ours(at) {
@@ -166,7 +168,7 @@ impl Disks {
         }
     }
 
-    /// A file gets another name, perhaps one that was another file's.
+    /// Records a rename, which may replace the file at `to`.
     pub(crate) fn renames(&mut self, from: &CStr, to: &CStr) {
         let (old, new) = (path_of(from), path_of(to));
         if self.is_ours(new) {
@@ -175,7 +177,7 @@ impl Disks {
         }
     }
 
-    /// Two files have swapped names.
+    /// Records that two files have swapped names.
     pub(crate) fn exchanged(&mut self, from: &CStr, to: &CStr) {
         let (old, new) = (path_of(from), path_of(to));
         self.renamed(new.parent().unwrap_or(new), Some(old), Some(new), None);
@@ -190,7 +192,7 @@ impl Disks {
         is_fatal
     }
 
-    /// A file is removed.
+    /// Records the deletion of a file.
     pub(crate) fn unlinks(&mut self, path: &CStr) {
         let at = path_of(path);
         if self.is_ours(at) {
@@ -199,9 +201,9 @@ impl Disks {
         }
     }
 
-    /// Bytes of a file are about to be written, or its size to change.
+    /// Saves an undo record. Call it before a write or a size change.
     pub(crate) fn overwrites(&mut self, fd: c_int, at: u64, bytes: usize) {
-        // Files of memory have inodes of their own.
+        // An in-memory file can have the same inode number as a file on disk.
         let is_ours = |stat: &libc::stat| stat.st_mode & libc::S_IFMT == libc::S_IFREG && self.is_on_disk(fd);
         // A file without a name does not survive a power loss, and passes its inode to a later one.
         let Some(stat) = raw::stat(fd).filter(|stat| stat.st_nlink > 0 && is_ours(stat)) else { return };
@@ -228,7 +230,7 @@ impl Disks {
         self.names.retain(|renamed| {
             let is_flushed = renamed.change <= flush.last && renamed.folder == flush.folder;
             if is_flushed && let Some(before) = &renamed.before {
-                // Another file may get its inode.
+                // The deletion frees the inode, and a file that reuses it must not inherit its undo records.
                 if let Some(last) = fs::symlink_metadata(before).ok().filter(|about| about.nlink() == 1) {
                     self.bytes.remove(&last.ino());
                 }
@@ -239,7 +241,7 @@ impl Disks {
     }
 }
 
-/// A flush under way: changes that came meanwhile are not part of it.
+/// A flush in progress. It does not cover changes made after its start.
 pub(crate) struct Flush {
     inode: u64,
     folder: PathBuf,
@@ -247,7 +249,8 @@ pub(crate) struct Flush {
 }
 
 impl World {
-    /// A host loses its power: each sector written since its file was flushed is there or not, and so are the last changes of names.
+    /// Simulates a power loss on `host`. Each unflushed sector survives or not at random, and a random number
+    /// of the latest unflushed directory changes is undone.
     pub(crate) fn lose_power(&mut self, host: usize) {
         let disk = self.disks.folder(host);
         let mut folders = vec![disk.clone()];
@@ -264,7 +267,7 @@ impl World {
                 }
             }
         }
-        // Names are changed in order: what is lost is the end of it.
+        // Directory changes reach the disk in order, so only a suffix of them is lost.
         let ours = |change: &Renamed| change.folder.starts_with(&disk);
         let unflushed = self.disks.names.iter().filter(|change| ours(change)).count();
         let mut lost = self.chance.usize(..=unflushed);

@@ -15,18 +15,18 @@ use super::links::Links;
 use super::scheduler::{ProcessState, World};
 use super::{clock, raw};
 
-/// What may be on its way in one direction, bytes: past that a sender waits.
+/// The maximum bytes in flight in one direction. Beyond that, the sender blocks.
 const IN_FLIGHT_MAX: usize = 1 << 20;
-/// How long an attempt to connect lasts, ns.
+/// The connect timeout, in ns.
 const CONNECT_MAX: u64 = 20_000_000_000;
-/// How long bytes are sent again that nobody acknowledges, ns, unless the program says otherwise.
+/// How long unacknowledged data is retransmitted, in ns, unless the program sets its own timeout.
 const SILENCE_MAX: u64 = 60_000_000_000;
-/// Ports for those who do not care.
+/// The start of the ephemeral port range.
 const PORTS_FROM: u16 = 40_000;
 
-/// All that happens between hosts.
+/// The sockets, connections and packets of all hosts.
 pub(crate) struct Network {
-    /// Files of all processes that a process's end closes.
+    /// The open file descriptors of all processes, so that a process's exit can close its own.
     files: BTreeMap<c_int, File>,
     sockets: Vec<Socket>,
     connections: Vec<Connection>,
@@ -36,7 +36,7 @@ pub(crate) struct Network {
     /// Scratch space for reading from a wire.
     buffer: Vec<u8>,
     pub(crate) links: Links,
-    /// What a packet takes, ns: at least, and how much more at most in most cases.
+    /// The packet latency in ns: the minimum, and the maximum random addition. A retransmission adds more.
     latency: (u64, u64),
     /// Whether an occasional packet is lost and retransmitted.
     pub(crate) loses_packets: bool,
@@ -51,9 +51,9 @@ struct File {
 struct Socket {
     local: SocketAddrV4,
     state: SocketState,
-    /// Connections that came, for who accepts them.
+    /// The established connections that wait for `accept`.
     backlog: VecDeque<usize>,
-    /// Who wants to know when it is connected.
+    /// The epoll registrations that are deferred while the socket is connecting.
     watched_by: Vec<(c_int, epoll_event)>,
     silence_max: u64,
 }
@@ -67,7 +67,7 @@ enum SocketState {
         until: u64,
     },
     Failed(c_int),
-    /// This side of that connection.
+    /// The index of the connection, and the side: 0 for the client, 1 for the server.
     Connected(usize, usize),
 }
 
@@ -89,9 +89,9 @@ impl Connection {
 struct Side {
     address: SocketAddrV4,
     host: usize,
-    /// Our end of the program's socket; -1 once the connection is finished.
+    /// The simulator's end of the program's socket; -1 once the connection is finished.
     wire: c_int,
-    /// What the program sent and the other side does not have yet, with the time at which it does.
+    /// The data that this side has sent and that is not delivered yet, with its arrival times.
     in_flight: VecDeque<(u64, Parcel)>,
     bytes: usize,
     has_ended: bool,
@@ -106,11 +106,11 @@ enum Parcel {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Arrival {
-    /// The attempt to connect of that file.
+    /// A connection attempt, by file descriptor and socket index.
     Attempt(c_int, usize),
-    /// Something that this side of a connection sent.
+    /// The arrival of data, by connection and sending side.
     Parcel(usize, usize),
-    /// The end of this side's patience.
+    /// The expiry of the retransmission timeout, by connection and side.
     Silence(usize, usize),
 }
 
@@ -154,7 +154,7 @@ impl Network {
         self.port
     }
 
-    /// How the kernel is asked for a file: of one that is connecting it knows nothing.
+    /// The entry to pass to the real `poll`. It ignores a connecting socket, whose state Linux does not know.
     pub(crate) fn as_polled(&self, mut file: pollfd) -> pollfd {
         if self
             .socket(file.fd)
@@ -165,14 +165,14 @@ impl Network {
         file
     }
 
-    /// The socket behind a file's number, if it is one of the network.
+    /// The socket index of a file descriptor, if it is a simulated TCP socket.
     fn socket(&self, fd: c_int) -> Option<usize> {
         self.files.get(&fd)?.socket
     }
 }
 
 impl World {
-    /// Notes a file that a process opened.
+    /// Records that the running process has opened `fd`.
     pub(crate) fn opened(&mut self, fd: isize) -> isize {
         if let Ok(fd) = c_int::try_from(fd)
             && fd >= 0
@@ -183,7 +183,7 @@ impl World {
         fd
     }
 
-    /// Notes another number for a file.
+    /// Records that `to` is a duplicate of the file descriptor `from`.
     pub(crate) fn duplicated(&mut self, from: c_int, to: isize) -> isize {
         self.opened(to);
         let socket = self.network.socket(from);
@@ -193,7 +193,7 @@ impl World {
         to
     }
 
-    /// Closes what a process has open, as its end does.
+    /// Closes all file descriptors of a process, as its exit would.
     pub(crate) fn close_files(&mut self, process: usize) {
         let files = &self.network.files;
         let open: Vec<c_int> =
@@ -216,7 +216,7 @@ impl World {
         closed
     }
 
-    /// How the kernel is asked for a file.
+    /// See [`Network::as_polled`].
     pub(crate) fn as_polled(&self, file: pollfd) -> pollfd {
         self.network.as_polled(file)
     }
@@ -245,7 +245,7 @@ impl World {
         fd
     }
 
-    /// The sockets that are open, and whose processes live.
+    /// The open sockets. A process that has ended has none.
     fn open_sockets(&self) -> impl Iterator<Item = (c_int, &Socket)> {
         let files = self.network.files.iter();
         files.filter_map(|(fd, file)| Some((*fd, &self.network.sockets[file.socket?])))
@@ -274,7 +274,7 @@ impl World {
         raw::listen(fd, &socket.local.to_string())
     }
 
-    /// Begins to connect. What comes of it is known by [`World::connected`].
+    /// Starts to connect. [`World::connected`] reports the result.
     pub(crate) fn connect(&mut self, fd: c_int, to: SocketAddrV4) -> isize {
         let Some(socket) = self.network.socket(fd) else { return -libc::ENOTSOCK as isize };
         let port = self.network.next_port();
@@ -289,7 +289,8 @@ impl World {
         -libc::EINPROGRESS as isize
     }
 
-    /// What came of connecting: not known yet, or an error number, 0 if there is none. An error is told once.
+    /// The result of `connect`: `None` while it is pending, 0 on success, or an error number. Like
+    /// `SO_ERROR`, it reports an error only once.
     pub(crate) fn connected(&mut self, fd: c_int) -> Option<c_int> {
         let socket = self.network.socket(fd)?;
         match self.network.sockets[socket].state {
@@ -302,8 +303,8 @@ impl World {
         }
     }
 
-    /// Takes a registration with epoll for later, if the socket is connecting. Says whether it did.
-    pub(crate) fn watches_later(&mut self, epoll: c_int, fd: c_int, event: epoll_event) -> bool {
+    /// Defers an epoll registration if the socket is connecting, and returns whether it did.
+    pub(crate) fn defer_epoll_add(&mut self, epoll: c_int, fd: c_int, event: epoll_event) -> bool {
         let Some(socket) = self.network.socket(fd) else { return false };
         let socket = &mut self.network.sockets[socket];
         let connecting = matches!(socket.state, SocketState::Connecting { .. });
@@ -313,8 +314,8 @@ impl World {
         connecting
     }
 
-    /// Whether that socket's registration has not reached epoll yet; if so it is forgotten.
-    pub(crate) fn forgets_watch(&mut self, epoll: c_int, fd: c_int) -> bool {
+    /// Cancels a deferred epoll registration, and returns whether there was one.
+    pub(crate) fn cancel_epoll_add(&mut self, epoll: c_int, fd: c_int) -> bool {
         let Some(socket) = self.network.socket(fd) else { return false };
         let watched_by = &mut self.network.sockets[socket].watched_by;
         let before = watched_by.len();
@@ -322,7 +323,8 @@ impl World {
         watched_by.len() < before
     }
 
-    /// The connection that comes with a file that the real kernel has just accepted from `listener`. Gives the peer.
+    /// Assigns the next connection in the backlog of `listener` to `fd`, which the real kernel has just
+    /// accepted. Returns the peer's address.
     pub(crate) fn accepted(&mut self, listener: c_int, fd: c_int) -> Option<SocketAddrV4> {
         let socket = self.network.socket(listener)?;
         let connection = self.network.sockets[socket].backlog.pop_front()?;
@@ -341,7 +343,7 @@ impl World {
         Some(peer)
     }
 
-    /// Where a socket is, and whom it is connected to.
+    /// A socket's local address, and its peer's if it is connected.
     pub(crate) fn addresses(&self, fd: c_int) -> Option<(SocketAddrV4, Option<SocketAddrV4>)> {
         let socket = &self.network.sockets[self.network.socket(fd)?];
         let peer = match socket.state {
@@ -353,7 +355,7 @@ impl World {
         Some((socket.local, peer))
     }
 
-    /// How long the socket is to put up with silence, ns.
+    /// Sets the socket's retransmission timeout.
     pub(crate) fn set_silence_max(&mut self, fd: c_int, ns: u64) {
         let Some(socket) = self.network.socket(fd) else { return };
         let socket = &mut self.network.sockets[socket];
@@ -365,12 +367,12 @@ impl World {
 
     fn latency(&mut self) -> u64 {
         let (least, more) = self.network.latency;
-        // Now and then a packet is lost, and sent again.
+        // Occasionally a packet is lost and retransmitted.
         let lost = if self.network.loses_packets && self.chance.u32(..2000) == 0 { 200_000_000 } else { 0 };
         least + self.chance.u64(..more) + lost
     }
 
-    /// A program did something to its socket: takes what it sent.
+    /// Call after a program has written to its socket or shut it down. Puts the sent data in flight.
     pub(crate) fn sent(&mut self, fd: c_int) {
         self.files_changed = true;
         if let Some(socket) = self.network.socket(fd)
@@ -380,7 +382,7 @@ impl World {
         }
     }
 
-    /// A program took something from its socket: there may be room for more.
+    /// Call after a program has read from its socket. Resumes a delivery that waited for buffer space.
     pub(crate) fn received(&mut self, fd: c_int) {
         if let Some(socket) = self.network.socket(fd)
             && let SocketState::Connected(connection, side) = self.network.sockets[socket].state
@@ -416,14 +418,14 @@ impl World {
         }
     }
 
-    /// Lets arrive what is due.
+    /// Processes all network events that are due.
     pub(crate) fn deliver(&mut self) {
         while self.network.next_arrival().is_some_and(|time| time <= clock::now()) {
             let Some(Reverse((_, _, arrival))) = self.network.arrivals.pop() else { return };
             match arrival {
                 Arrival::Attempt(fd, socket) => self.attempt(fd, socket),
                 Arrival::Parcel(connection, from) => self.arrive(connection, from),
-                Arrival::Silence(connection, side) => self.lose_patience(connection, side),
+                Arrival::Silence(connection, side) => self.time_out(connection, side),
             }
         }
     }
@@ -438,7 +440,7 @@ impl World {
         let is_refused = self.network.links.refuses(client, server);
         let is_cut = !is_refused && self.network.links.passes(client, server) != [true; 2];
         if is_cut && now < until {
-            // As often as a lost packet is sent again.
+            // Retry every second, like a SYN retransmission.
             self.network.schedule((now + 1_000_000_000).min(until), Arrival::Attempt(fd, socket));
             return;
         }
@@ -460,7 +462,7 @@ impl World {
 
     fn establish(&mut self, fd: c_int, socket: usize, listener: usize) -> SocketState {
         let (from, to) = (self.network.sockets[socket].local, self.network.sockets[listener].local);
-        // Our end of the caller's socket, and one at who listens.
+        // The simulator's sockets: `near` is connected to the client, and `far` to the listener.
         let near = raw::meet(fd);
         let far = raw::stream_socket(false);
         if raw::connect(far, &to.to_string()) < 0 {
@@ -488,7 +490,7 @@ impl World {
         let sides = &self.network.connections[connection].sides;
         let (silence_max, to) = (sides[from].silence_max, sides[1 - from].wire);
         if !self.network.links.passes(sides[0].host, sides[1].host)[from] {
-            // It is sent again when the link is whole.
+            // `change_links` reschedules the delivery when the link is repaired.
             self.network.schedule(clock::now() + silence_max, Arrival::Silence(connection, from));
             return;
         }
@@ -502,14 +504,14 @@ impl World {
                 Parcel::Bytes(bytes) => {
                     let sent = raw::send(to, bytes);
                     if sent == -libc::EAGAIN as isize {
-                        // The reader makes room.
+                        // `received` resumes the delivery once the reader has freed buffer space.
                         break;
                     }
                     let gone = if sent < 0 { bytes.len() } else { sent as usize };
                     side.bytes -= gone;
                     bytes.drain(..gone);
                     if sent < 0 {
-                        // Nobody is there any more: the sender learns it.
+                        // The receiver has closed its socket, so close the sender's connection too.
                         raw::shutdown(side.wire, libc::SHUT_RDWR);
                     }
                     if !bytes.is_empty() {
@@ -524,8 +526,8 @@ impl World {
         self.network.connections[connection].close_if_finished();
     }
 
-    /// Ends a connection on one side if nothing has got through for too long.
-    fn lose_patience(&mut self, connection: usize, side: usize) {
+    /// Handles a retransmission timeout: closes one side of a connection if its link is still broken.
+    fn time_out(&mut self, connection: usize, side: usize) {
         let sides = &mut self.network.connections[connection].sides;
         let hosts = (sides[0].host, sides[1].host);
         if self.network.links.passes(hosts.0, hosts.1) != [true; 2] {
@@ -534,7 +536,7 @@ impl World {
         }
     }
 
-    /// Changes the links, and starts or ends the silence of the connections that this affects.
+    /// Changes the links. On each affected connection, resumes delivery or starts the retransmission timeout.
     pub(crate) fn change_links(&mut self, change: impl FnOnce(&mut Links)) {
         let before = self.network.links.clone();
         change(&mut self.network.links);
@@ -560,7 +562,7 @@ impl World {
         }
     }
 
-    /// Whether a process is there.
+    /// Whether a process is running or paused.
     pub(crate) fn is_alive(&self, process: usize) -> bool {
         !matches!(self.processes[process].state, ProcessState::Ended(_))
     }

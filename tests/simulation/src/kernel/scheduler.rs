@@ -13,30 +13,30 @@ use super::disk::Disks;
 use super::network::Network;
 use super::{clock, raw};
 
-/// The simulated world. Whoever runs may look at it; nobody else does, so that the lock never has two who want it.
+/// The state of the simulated kernel. Only the running thread accesses it, so its lock is never contended.
 pub(crate) struct World {
     pub(crate) chance: Rng,
     pub(crate) network: Network,
     pub(crate) disks: Disks,
     pub(crate) shared: SharedMemory,
-    /// Processes, by number; 0 is the one that looks on.
+    /// The processes, by index. Process 0 runs the scenario and its clients.
     pub(crate) processes: Vec<Process>,
-    /// Something happened by which a file may have become ready.
+    /// Whether a file descriptor may have become ready since the last poll.
     pub(crate) files_changed: bool,
-    /// How often a thread has to make way though it could go on: once in so many calls.
-    pub(crate) makes_way: u64,
-    /// What has happened so far, as one number: the same for the same seed.
+    /// A thread is preempted in one of this many system calls, on average. `u64::MAX` disables preemption.
+    pub(crate) preempt_one_in: u64,
+    /// A hash of the system calls and thread switches so far. It is the same in every run of a seed.
     pub(crate) digest: u64,
-    /// The process whose first thread comes next.
-    pub(crate) founded: Option<usize>,
-    /// Calls carried out.
+    /// A new process, to which the next spawned thread belongs.
+    pub(crate) new_process: Option<usize>,
+    /// The number of system calls so far.
     pub(crate) calls: u64,
     trace: Option<BufWriter<File>>,
     threads: Vec<Thread>,
     /// The threads that have not ended, in ascending order. Most threads of a run belong to killed processes.
     live: Vec<usize>,
     running: usize,
-    /// A thread that has ended for us, and perhaps not yet for the kernel.
+    /// The id of a thread that has left the simulation, but whose real thread may still be exiting.
     leaving: Option<i32>,
 }
 
@@ -51,48 +51,49 @@ pub(crate) struct Process {
 pub(crate) enum ProcessState {
     Running,
     Paused,
-    /// None of its threads runs ever again. The code that it ended with; none if it was killed.
+    /// Its threads never run again. Holds the exit code, or `None` if it was killed.
     Ended(Option<i32>),
 }
 
 struct Thread {
     process: usize,
-    /// 1 when it is this thread's turn.
+    /// A futex that is set to 1 when the thread is scheduled.
     turn: &'static AtomicU32,
-    /// 1 once the thread is there.
-    is_there: &'static AtomicU32,
+    /// A futex that is set to 1 once the real thread has started.
+    has_started: &'static AtomicU32,
     tid: i32,
     waits_for: Waits,
     until: Option<u64>,
-    /// What it waited for has happened, as opposed to that its time was up.
+    /// Whether its last wait ended with a wake-up instead of a timeout.
     woken: bool,
 }
 
 /// What a thread waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum Waits {
-    /// It could run.
+    /// The thread is runnable.
     Nothing,
-    /// Only for its time.
+    /// Only its timeout.
     Time,
-    /// That somebody wakes who sleeps on this word, by one of these bits.
+    /// A wake-up on this futex, with a bitset that overlaps this one.
     Word(Word, u32),
-    /// That one of these files is ready.
+    /// The readiness of one of these file descriptors.
     Files(Vec<pollfd>),
-    /// That another thread, by its number in the kernel, has ended.
+    /// The exit of the thread with this Linux thread id.
     Thread(i32),
-    /// It has ended, or its process has.
+    /// The thread or its process has ended.
     Ever,
 }
 
-/// A word that threads sleep on: an address, or a place in shared memory, which has several.
+/// The identity of a futex. Shared memory can be mapped at several addresses, so its futexes are identified
+/// by file and offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Word {
     Private(usize),
     Shared { inode: u64, at: u64 },
 }
 
-/// Where files are mapped that more than one may map.
+/// The shared file mappings: the length, inode and file offset for each start address.
 #[derive(Default)]
 pub(crate) struct SharedMemory(BTreeMap<usize, (usize, u64, u64)>);
 
@@ -101,7 +102,7 @@ impl SharedMemory {
         self.0.insert(at, (bytes, inode, from));
     }
 
-    /// The word at an address.
+    /// The futex at an address.
     pub(crate) fn word(&self, address: usize) -> Word {
         match self.0.range(..=address).next_back() {
             Some((at, (bytes, inode, from))) if address < at + bytes => {
@@ -114,30 +115,30 @@ impl SharedMemory {
 
 static WORLD: Mutex<Option<World>> = Mutex::new(None);
 
-/// Access to the world, for as long as this thread does not make way.
-pub(crate) struct Look(MutexGuard<'static, Option<World>>);
+/// The lock guard of the [`World`]. A thread releases it when it yields.
+pub(crate) struct WorldGuard(MutexGuard<'static, Option<World>>);
 
-impl std::ops::Deref for Look {
+impl std::ops::Deref for WorldGuard {
     type Target = World;
     fn deref(&self) -> &World {
         self.0.as_ref().expect("the kernel is running")
     }
 }
 
-impl std::ops::DerefMut for Look {
+impl std::ops::DerefMut for WorldGuard {
     fn deref_mut(&mut self) -> &mut World {
         self.0.as_mut().expect("the kernel is running")
     }
 }
 
-pub(crate) fn world() -> Look {
-    Look(WORLD.lock().unwrap_or_else(PoisonError::into_inner))
+pub(crate) fn world() -> WorldGuard {
+    WorldGuard(WORLD.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Begins a world whose only thread is this one.
+/// Creates the [`World`], with the calling thread as its only thread.
 pub(crate) fn begin(seed: u64, trace: Option<File>) {
     let mut chance = Rng::with_seed(seed);
-    let makes_way = [4, 16, 64, u64::MAX][chance.usize(..4)];
+    let preempt_one_in = [4, 16, 64, u64::MAX][chance.usize(..4)];
     let (network, disks) = (Network::new(&mut chance), Disks::new(&mut chance));
     let mut world = World {
         network,
@@ -145,9 +146,9 @@ pub(crate) fn begin(seed: u64, trace: Option<File>) {
         shared: SharedMemory::default(),
         processes: Vec::new(),
         files_changed: false,
-        makes_way,
+        preempt_one_in,
         digest: seed,
-        founded: None,
+        new_process: None,
         calls: 0,
         trace: trace.map(BufWriter::new),
         threads: Vec::new(),
@@ -165,18 +166,18 @@ pub(crate) fn begin(seed: u64, trace: Option<File>) {
 impl Thread {
     fn of(process: usize) -> Thread {
         let word = || &*Box::leak(Box::new(AtomicU32::new(0)));
-        let (turn, is_there) = (word(), word());
-        Thread { process, turn, is_there, tid: 0, waits_for: Waits::Nothing, until: None, woken: false }
+        let (turn, has_started) = (word(), word());
+        Thread { process, turn, has_started, tid: 0, waits_for: Waits::Nothing, until: None, woken: false }
     }
 }
 
 impl World {
-    /// The process of the thread that runs.
+    /// The process of the running thread.
     pub(crate) fn process(&self) -> usize {
         self.threads[self.running].process
     }
 
-    /// Notes that something happened: two runs of a seed note the same.
+    /// Adds an event to the digest and the trace. Every run of a seed has the same events.
     pub(crate) fn note(&mut self, what: u64) {
         if let Some(trace) = &mut self.trace {
             let _ = writeln!(trace, "{} {} {what}", clock::now(), self.running);
@@ -184,12 +185,12 @@ impl World {
         self.digest = (self.digest.rotate_left(5) ^ what).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 
-    /// Whether that thread has a turn to come.
+    /// Whether the thread with this Linux thread id exists and has not ended.
     pub(crate) fn has_thread(&self, tid: i32) -> bool {
         self.threads.iter().any(|thread| thread.tid == tid && !matches!(thread.waits_for, Waits::Ever))
     }
 
-    /// Wakes up to `count` who sleep on a word. Gives how many they were.
+    /// Wakes up to `count` random waiters of a futex, and returns their number.
     pub(crate) fn wake(&mut self, word: Word, bits: u32, count: usize) -> usize {
         let sleeps = |thread: &Thread| matches!(&thread.waits_for, Waits::Word(on, by) if *on == word && by & bits != 0);
         let mut sleepers: Vec<usize> =
@@ -197,12 +198,12 @@ impl World {
         self.chance.shuffle(&mut sleepers);
         sleepers.truncate(count);
         for &thread in &sleepers {
-            self.threads[thread].go_on(true);
+            self.threads[thread].unblock(true);
         }
         sleepers.len()
     }
 
-    /// Has those who sleep on one word sleep on another.
+    /// Moves up to `count` waiters from one futex to another, and returns their number.
     pub(crate) fn requeue(&mut self, from: Word, to: Word, count: usize) -> usize {
         let sleepers = self.threads.iter_mut().filter_map(|thread| match &mut thread.waits_for {
             Waits::Word(on, _) if *on == from => Some(on),
@@ -221,19 +222,19 @@ impl World {
         self.close_files(process);
     }
 
-    /// Lets the world go on until somebody can run, and says who does.
+    /// Picks a random runnable thread. Advances the time until there is one.
     fn next(&mut self) -> usize {
         loop {
             self.deliver();
             if std::mem::take(&mut self.files_changed) {
-                self.look_at_files();
+                self.poll_files();
             }
             let now = clock::now();
             let mut able = Vec::new();
             for &i in &self.live {
                 let thread = &mut self.threads[i];
                 if matches!(thread.until, Some(until) if until <= now) {
-                    thread.go_on(false);
+                    thread.unblock(false);
                 }
                 if matches!(thread.waits_for, Waits::Nothing)
                     && self.processes[thread.process].state == ProcessState::Running
@@ -252,8 +253,8 @@ impl World {
         }
     }
 
-    /// Wakes who waits for a file that is ready.
-    fn look_at_files(&mut self) {
+    /// Wakes the threads that wait for a file descriptor that is now ready.
+    fn poll_files(&mut self) {
         let mut files = Vec::with_capacity(self.live.len());
         let mut waiting = Vec::with_capacity(self.live.len());
         for &i in &self.live {
@@ -266,13 +267,13 @@ impl World {
         if raw::poll(&mut files) > 0 {
             for (file, thread) in files.iter().zip(waiting) {
                 if file.revents != 0 {
-                    self.threads[thread].go_on(true);
+                    self.threads[thread].unblock(true);
                 }
             }
         }
     }
 
-    /// Everybody waits for somebody else, for ever.
+    /// Reports a deadlock, and exits.
     fn stuck(&self) -> ! {
         eprintln!("deadlock: all threads are blocked:");
         for thread in &self.threads {
@@ -285,24 +286,24 @@ impl World {
 }
 
 impl Thread {
-    fn go_on(&mut self, woken: bool) {
+    fn unblock(&mut self, woken: bool) {
         (self.waits_for, self.until, self.woken) = (Waits::Nothing, None, woken);
     }
 }
 
-impl Look {
-    /// Has this thread wait, until `until` at most. Says whether what it waited for has happened.
-    pub(crate) fn wait(mut self, waits_for: Waits, until: Option<u64>) -> (Look, bool) {
+impl WorldGuard {
+    /// Blocks this thread, at most until `until`. Returns `false` on a timeout.
+    pub(crate) fn wait(mut self, waits_for: Waits, until: Option<u64>) -> (WorldGuard, bool) {
         let me = self.running;
         let thread = &mut self.threads[me];
         (thread.waits_for, thread.until, thread.woken) = (waits_for, until, false);
-        let look = self.make_way();
-        let woken = look.threads[me].woken;
-        (look, woken)
+        let guard = self.reschedule();
+        let woken = guard.threads[me].woken;
+        (guard, woken)
     }
 
-    /// Lets somebody run who can; perhaps that is this thread.
-    pub(crate) fn make_way(mut self) -> Look {
+    /// Switches to a random runnable thread, which may be this one.
+    pub(crate) fn reschedule(mut self) -> WorldGuard {
         let (me, next) = (self.running, self.next());
         if next == me {
             return self;
@@ -322,66 +323,68 @@ impl Look {
     }
 }
 
-fn await_turn(turn: &'static AtomicU32) -> Look {
+fn await_turn(turn: &'static AtomicU32) -> WorldGuard {
     while turn.swap(0, Ordering::Acquire) == 0 {
         raw::futex_wait(turn, 0);
     }
-    let mut look = world();
-    // What a thread does when it ends, unseen by us, must not come at any time.
-    if let Some(tid) = look.leaving.take() {
+    let mut guard = world();
+    // The rest of a thread's exit runs outside the simulation. Wait for it, so that it cannot race with this
+    // thread.
+    if let Some(tid) = guard.leaving.take() {
         while raw::has_thread(tid) {
             raw::yield_now();
         }
     }
-    look
+    guard
 }
 
-/// Makes room for a thread of the process that this one is in. Gives its number.
+/// Registers a new thread, and returns its index. It belongs to `new_process` if that is set, and otherwise
+/// to the caller's process.
 pub(crate) fn admit() -> usize {
-    let mut look = world();
-    let process = look.founded.take().unwrap_or_else(|| look.process());
-    let thread = look.threads.len();
-    look.threads.push(Thread::of(process));
-    look.live.push(thread);
+    let mut guard = world();
+    let process = guard.new_process.take().unwrap_or_else(|| guard.process());
+    let thread = guard.threads.len();
+    guard.threads.push(Thread::of(process));
+    guard.live.push(thread);
     thread
 }
 
-/// Waits until a thread that was admitted is there, so that it does nothing unseen while others run.
+/// Waits until a new thread has called [`arrive`], so that its startup does not race with other threads.
 pub(crate) fn await_arrival(thread: usize) {
-    let is_there = world().threads[thread].is_there;
-    while is_there.load(Ordering::Acquire) == 0 {
-        raw::futex_wait(is_there, 0);
+    let has_started = world().threads[thread].has_started;
+    while has_started.load(Ordering::Acquire) == 0 {
+        raw::futex_wait(has_started, 0);
     }
 }
 
-/// This thread is there, and waits for its first turn.
+/// Called by a new thread: reports that it has started, and waits until it is scheduled.
 pub(crate) fn arrive(thread: usize) {
-    // Whoever made it waits for it, and does not look at the world meanwhile.
-    let (turn, is_there) = {
-        let mut look = world();
-        look.threads[thread].tid = raw::thread_id();
-        let process = look.threads[thread].process;
-        clock::set_host(look.processes[process].host);
-        (look.threads[thread].turn, look.threads[thread].is_there)
+    // The parent thread waits in `await_arrival`, and does not access the world meanwhile.
+    let (turn, has_started) = {
+        let mut guard = world();
+        guard.threads[thread].tid = raw::thread_id();
+        let process = guard.threads[thread].process;
+        clock::set_host(guard.processes[process].host);
+        (guard.threads[thread].turn, guard.threads[thread].has_started)
     };
-    is_there.store(1, Ordering::Release);
-    raw::futex_wake(is_there);
+    has_started.store(1, Ordering::Release);
+    raw::futex_wake(has_started);
     drop(await_turn(turn));
 }
 
-/// This thread ends.
+/// Removes the calling thread from the simulation, wakes the threads that join it, and schedules the next.
 pub(crate) fn leave() {
-    let mut look = world();
-    let me = look.running;
-    look.threads[me].waits_for = Waits::Ever;
-    look.live.retain(|&i| i != me);
-    let tid = look.threads[me].tid;
-    look.leaving = Some(tid);
-    for thread in &mut look.threads {
+    let mut guard = world();
+    let me = guard.running;
+    guard.threads[me].waits_for = Waits::Ever;
+    guard.live.retain(|&i| i != me);
+    let tid = guard.threads[me].tid;
+    guard.leaving = Some(tid);
+    for thread in &mut guard.threads {
         if matches!(thread.waits_for, Waits::Thread(awaited) if awaited == tid) {
-            thread.go_on(true);
+            thread.unblock(true);
         }
     }
-    let next = look.next();
-    look.hand_over(next);
+    let next = guard.next();
+    guard.hand_over(next);
 }

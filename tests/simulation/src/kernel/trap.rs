@@ -169,7 +169,7 @@ extern "C" fn on_call(_: c_int, _: *mut libc::siginfo_t, interrupted: *mut c_voi
     let call = Call { number: registers[libc::REG_RAX as usize], args };
     // SAFETY: `__errno_location` returns a valid pointer to this thread's `errno`.
     let errno = unsafe { *libc::__errno_location() };
-    let result = if IN_SIMULATOR.get() { call.forward() } else { outside(|| calls::carry_out(&call)) };
+    let result = if IN_SIMULATOR.get() { call.forward() } else { outside(|| calls::execute(&call)) };
     // SAFETY: `__errno_location` returns a valid pointer to this thread's `errno`.
     unsafe { *libc::__errno_location() = errno };
     registers[libc::REG_RAX as usize] = result as i64;

@@ -13,7 +13,7 @@ use super::scenario::Outcome;
 use super::{Args, Plan};
 use crate::kernel::EXIT_STUCK;
 
-/// What many seeds came to.
+/// The combined results of all seeds.
 #[derive(Default, Debug, Serialize)]
 struct Report {
     seeds: u64,
@@ -42,7 +42,8 @@ struct Report {
     took_s: f64,
 }
 
-/// Runs fresh seeds on all processors: so many, or for so long. Each that fails is said at once, with how to see it again.
+/// Runs seeds on all CPUs, for `--seeds` or `--for`. Prints each failure at once, with the command that
+/// replays it.
 pub(crate) fn run(args: &Args) -> ExitCode {
     let first = args.first.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
     println!("starting at seed {first}");
@@ -60,8 +61,8 @@ pub(crate) fn run(args: &Args) -> ExitCode {
                     if is_over(seed) {
                         return;
                     }
-                    let lived = live(seed, args.plan);
-                    report.lock().expect("the lock is not poisoned").add(seed, args.plan, lived);
+                    let seed_result = run_seed(seed, args.plan);
+                    report.lock().expect("the lock is not poisoned").add(seed, args.plan, seed_result);
                 }
             });
         }
@@ -72,8 +73,9 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     ExitCode::from(u8::from(!report.failed.is_empty()))
 }
 
-/// One seed. An error is what it said instead of an outcome.
-fn live(seed: u64, plan: Plan) -> Result<Outcome, String> {
+/// Runs one seed in a child process. If that prints no outcome, the error has its exit status and standard
+/// error.
+fn run_seed(seed: u64, plan: Plan) -> Result<Outcome, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
     command.args(plan.args(seed));
@@ -95,9 +97,9 @@ fn keep_longest(longest: &mut BTreeMap<String, u64>, times: BTreeMap<String, u64
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, plan: Plan, lived: Result<Outcome, String>) {
+    fn add(&mut self, seed: u64, plan: Plan, seed_result: Result<Outcome, String>) {
         self.seeds += 1;
-        let wrong = match lived {
+        let wrong = match seed_result {
             Ok(outcome) => {
                 for (fault, count) in outcome.faults {
                     *self.faults.entry(fault).or_default() += count;

@@ -43,7 +43,7 @@ use self::read_leases::ReadLeases;
 use super::{Plan, etcd};
 use crate::kernel::{self, Faults, ProcessState};
 
-/// Nodes of a cluster; each has a host of its own, and the clients have one, too.
+/// The number of nodes. Each has its own host, and the clients share another.
 const NODES: usize = 3;
 /// The permanent nodes and one clone.
 pub(crate) const NODES_MAX: usize = NODES + 1;
@@ -51,11 +51,11 @@ pub(crate) const NODES_MAX: usize = NODES + 1;
 const CLIENTS: usize = 0;
 /// The host of etcd.
 const ETCD: usize = NODES_MAX + 1;
-/// Shards that the clients write.
+/// The number of shards that the clients write.
 const SHARDS: usize = 3;
-/// How long a cluster with nothing wrong may take until it is well, or a node until it gives all that it holds.
+/// The timeout for a cluster without faults to become healthy, and for reading a node's contents.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long an RO's right to read strongly lasts.
+/// The duration of the epoch lease.
 const LEASE: Duration = Duration::from_millis(100);
 
 /// Short, because simulated time costs CPU time.
@@ -68,7 +68,7 @@ const SEEDS_PER_QUOTA: u64 = 7;
 /// Above what the other clients keep.
 const MEMORY_QUOTA: &str = "768KiB";
 
-/// What a seed came to.
+/// The result of one seed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     pub(crate) seed: u64,
@@ -101,9 +101,9 @@ pub(crate) struct Outcome {
     pub(crate) liveness_checks: u32,
     /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
     pub(crate) outage_ms: BTreeMap<String, u64>,
-    /// What is not as promised; nothing, if all is.
+    /// The violations that were found. Empty if the seed passed.
     pub(crate) wrong: Vec<String>,
-    /// Of the simulated time, s.
+    /// The simulated duration.
     pub(crate) seconds: f64,
     pub(crate) calls: u64,
     /// The same for every run of the seed.
@@ -114,7 +114,7 @@ struct Cluster {
     chance: Rng,
     commit: CommitMode,
     nodes: Vec<Node>,
-    /// By which transport each attaches while it is an RO.
+    /// The transport that each node uses while it is an RO.
     transports: [&'static str; NODES],
     read_leases: ReadLeases,
     lease_reads: LeaseReadTally,
@@ -123,13 +123,13 @@ struct Cluster {
     spare_is_voter: bool,
     /// The archive's directories of a branch that was rolled back.
     abandoned: Vec<PathBuf>,
-    /// Their present processes.
+    /// Each node's current process.
     processes: Vec<usize>,
-    /// Why each of these has ended, if it says so.
+    /// The error with which each of those processes ended, if it reported one.
     errors: Vec<Arc<OnceLock<String>>>,
-    /// What is wrong with their disks.
+    /// The injected faults of each node's disk.
     disks: [Faults; NODES_MAX],
-    /// Nodes that such a disk may end.
+    /// Whether each node is allowed to exit, because of a disk fault.
     may_end: [bool; NODES_MAX],
     /// The process of etcd, if the cluster uses it.
     etcd: Option<usize>,
@@ -139,7 +139,7 @@ struct Cluster {
     outcome: Outcome,
 }
 
-/// Lives through a seed.
+/// Runs the scenario of one seed.
 pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
     let history: Arc<History> = Arc::default();
     let mut cluster = Cluster::new(seed, &history);
@@ -147,17 +147,17 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
         history.expect_eviction();
     }
     let load = Load::new(history.clone(), SHARDS);
-    let lived = cluster.live(load, plan).await;
+    let run_result = cluster.run_workload(load, plan).await;
     let (counts, violations) = history.check();
     let quarantined = Vec::from_iter((0..NODES_MAX).flat_map(|node| cluster.wrongly_quarantined(node)));
     let wrong = &mut cluster.outcome.wrong;
     wrong.extend(violations.first().map(|first| history.case(first).to_string()));
     let (atomic, violations) = history.check_atomic();
     wrong.extend(violations.iter().take(3).map(ToString::to_string));
-    if lived.is_ok() && atomic.unsettled > 0 {
+    if run_result.is_ok() && atomic.unsettled > 0 {
         wrong.push(format!("the outcome of a write stayed unknown: {atomic:?}"));
     }
-    wrong.extend(lived.err());
+    wrong.extend(run_result.err());
     wrong.extend(quarantined);
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
     let atomic = serde_json::to_value(atomic).and_then(serde_json::from_value);
@@ -235,7 +235,7 @@ impl Cluster {
         }
     }
 
-    async fn live(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
+    async fn run_workload(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
         let seed = self.outcome.seed;
         self.has_retention = self.uses_retention(plan);
         if uses_etcd(seed) {
@@ -255,7 +255,7 @@ impl Cluster {
         } else {
             self.check_write_pause().await?;
         }
-        // Many writes at once, or each on its own.
+        // The pace decides whether writes are mostly batched or commit one by one.
         load.pace(ms([1, 5, 20][self.chance.usize(..3)]));
         let nodes: Vec<&Node> = self.nodes.iter().collect();
         for bytes in [60, 300, 1500, 4000] {
@@ -284,12 +284,12 @@ impl Cluster {
         let idle =
             if self.has_idle_shards() { Some(self.start_idle_shards(self.client()).await?) } else { None };
         let reuse = self.reuses_names().then(|| reuse::start(self.client()));
-        let lived = self.inject_faults(&load, plan).await;
+        let run_result = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
         let has_commits = load.history().atomic_counts().committed > 0;
         let history = load.stop().await;
-        lived?;
+        run_result?;
         let counts = history.atomic_counts();
         if (is_upgraded || !self.starts_in_older_format()) && has_commits && counts.feed_changes == 0 {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
@@ -361,7 +361,7 @@ impl Cluster {
     }
 
     fn spawn(&mut self, node: usize) {
-        // Whoever began the cluster is started as it was then, whatever its role is by now.
+        // Node 0 bootstrapped the cluster. It always restarts as `rw-node`, whatever its current role.
         let program = if node == 0 { Program::Rw } else { Program::Ro };
         let disk = kernel::disk(host(node));
         let mut args: Vec<OsString> = vec!["node".into()];
@@ -372,7 +372,7 @@ impl Cluster {
         set("http-listen", "off".into());
         set("data-dir", disk.join("data").display().to_string());
         if program == Program::Ro {
-            // Any other will do: who asks an RO is told of the RW.
+            // Any other node works as the seed address, because an RO redirects to the RW.
             set("rw", address((node + 1) % NODES));
         } else {
             set("peers", (1..NODES).map(address).collect::<Vec<_>>().join(","));
@@ -459,7 +459,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Begins to have another node reign.
+    /// Starts a promotion in the background. `in_order` requests a switchover.
     fn promote(&mut self, in_order: bool) {
         let client = self.client();
         self.promotions.spawn(async move {
@@ -493,7 +493,7 @@ impl Cluster {
         None
     }
 
-    /// Puts everything right, and waits until the cluster is well. Returns the RW.
+    /// Ends all faults, and waits until the cluster is healthy. Returns the RW.
     async fn heal(&mut self) -> Result<usize, String> {
         self.heal_with(Recovery::PATIENT).await
     }
@@ -517,7 +517,7 @@ impl Cluster {
         let began = Instant::now();
         let mut asked = began;
         loop {
-            // Also one that only now comes to hear of its disk.
+            // A node may still exit now, because of an earlier disk fault.
             self.start_ended()?;
             match health::check(&self.nodes).await {
                 Ok(rw) => {
@@ -542,7 +542,7 @@ impl Cluster {
         }
     }
 
-    /// Whether everything is there, on all nodes; nobody writes any more.
+    /// Checks that every node has all the data. The writers must have stopped.
     async fn verify(&mut self, history: &Arc<History>, retained: &retention::Model) -> Result<(), String> {
         let mut all: Vec<Snapshot> = Vec::new();
         for node in &self.nodes {

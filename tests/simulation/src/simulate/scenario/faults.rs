@@ -107,9 +107,9 @@ enum Limit {
     OnlySwitchovers,
     /// No host loses power. A promotion waits for an RW that has only crashed.
     KeepsPower,
-    /// With etcd, any fault can replace the RW. So all faults affect the same node,
+    /// With etcd, any fault can replace the RW, so all faults affect the same node.
     OneNode,
-    /// or none of them ends a process.
+    /// The alternative to `OneNode`: no fault ends a process.
     NoCrash,
 }
 

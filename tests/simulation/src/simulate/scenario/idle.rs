@@ -1,4 +1,4 @@
-//! Seeds with more shards than have room for their heads (H11), and a client that compares them with a model.
+//! Seeds with more shard heads than fit in memory (H11), and a client that compares the shards with a model.
 
 use std::time::Duration;
 

@@ -19,8 +19,8 @@ use crate::kernel::{self, ProcessState};
 
 /// The pause between two writes of a probe, and between two checks.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout of a probe's request. It exceeds every outage limit, because a write that is given up counts as an outage.
-/// One that starts a segment waits for five flushes.
+/// The timeout of a probe's request. It exceeds every outage limit, because a write that times out counts as
+/// an outage. A write that starts a segment waits for five flushes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest outage after the RW's process has ended.
 const CRASH_OUTAGE_MAX: Duration = Duration::from_secs(2);
