@@ -45,7 +45,7 @@ async fn serve(mut stream: TcpStream, replica: Replica) -> io::Result<()> {
             let response = respond(&replica, frame.request).await.unwrap_or_else(|error| match error {
                 ClientError::Refused(error) => error.into(),
                 error if error.is_transient() => Error::Overloaded(error.to_string()).into(),
-                // The load's clients panic at this one.
+                // The workload's clients panic on this error, which fails the test.
                 error => Error::InvalidArgument(error.to_string()).into(),
             });
             response.encode(frame.id, &mut output);

@@ -45,7 +45,7 @@ pub struct Browser {
     answers: Mutex<Receiver<Vec<u8>>>,
     last_id: u64,
     page: Value,
-    /// What the page's scripts ran into, and what its policy forbade.
+    /// Script errors and content security policy violations.
     complaints: Vec<String>,
     profile: TempDir,
 }
@@ -54,7 +54,7 @@ impl Browser {
     /// Starts the browser and opens `url`.
     pub fn open(url: &str) -> Browser {
         let profile = tempfile::tempdir().expect("a temporary directory can be made");
-        // It takes requests on 3 and answers on 4.
+        // Chromium reads DevTools requests from file descriptor 3, and writes responses to 4.
         let mut process = Command::new("sh")
             .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#])
             // As root, Chromium would raise its priority above that of other tests' nodes.

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::cluster::eventually;
 
-/// How long a question of the test's own may take, before it is asked again.
-const ANSWER: Duration = Duration::from_millis(500);
+/// The timeout of one readiness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One etcd member, at a fixed address. It is killed when dropped, and prints the end of its log if the test
 /// is failing.
@@ -77,7 +77,7 @@ impl Etcd {
             assert!(self.process.is_running(), "etcd exited during startup");
             let mut client = client.clone();
             async move {
-                match tokio::time::timeout(ANSWER, client.get("/", None)).await.ok()? {
+                match tokio::time::timeout(PROBE_TIMEOUT, client.get("/", None)).await.ok()? {
                     Ok(_) => Some(()),
                     // It serves, with authentication enabled.
                     Err(error) => error.to_string().contains("user name is empty").then_some(()),

@@ -70,7 +70,8 @@ impl PostgreSql {
             .spawn()
             .expect("PostgreSQL can be started");
         let server = PostgreSql { dir, address: format!("127.0.0.1:{port}"), process };
-        eventually("PostgreSQL serves", async || asks_who(&server.address).await.ok()?.then_some(())).await;
+        eventually("PostgreSQL serves", async || accepts_sessions(&server.address).await.ok()?.then_some(()))
+            .await;
         server
     }
 
@@ -80,8 +81,9 @@ impl PostgreSql {
     }
 }
 
-/// Whether it takes sessions: one that still starts answers with an error.
-async fn asks_who(address: &str) -> std::io::Result<bool> {
+/// Whether the server accepts sessions. While it starts up, it responds with an error instead of an
+/// authentication request.
+async fn accepts_sessions(address: &str) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect(address).await?;
     let parameters = b"user\0postgres\0\0";
     let bytes = 8 + parameters.len() as u32;
@@ -92,7 +94,7 @@ async fn asks_who(address: &str) -> std::io::Result<bool> {
     Ok(stream.read_u8().await? == b'R')
 }
 
-/// A folder that the server's user owns.
+/// A temporary directory that the server's user owns.
 fn own_dir(parent: &Path) -> TempDir {
     let dir = tempfile::tempdir_in(parent).expect("a temporary directory can be made");
     if let Some((uid, gid)) = unprivileged() {
@@ -101,7 +103,7 @@ fn own_dir(parent: &Path) -> TempDir {
     dir
 }
 
-/// One of its programs, for the data in that folder.
+/// A command for the PostgreSQL program `name`, with its data and log in `dir`.
 fn command(name: &str, dir: &Path) -> Command {
     let log = File::options().create(true).append(true).open(dir.join("log")).expect("a log can be made");
     let mut command = Command::new(program(name));
@@ -131,7 +133,7 @@ impl Drop for PostgreSql {
     }
 }
 
-/// Debian has them in a folder for each version.
+/// The path of a PostgreSQL program. Debian installs them in one directory per version.
 fn program(name: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let found =
@@ -148,7 +150,7 @@ fn program(name: &str) -> PathBuf {
     program
 }
 
-/// PostgreSQL refuses to be root: then it is the user that its package made.
+/// PostgreSQL refuses to run as root. For root, returns the uid and gid of the user that its package created.
 fn unprivileged() -> Option<(u32, u32)> {
     if !rustix::process::geteuid().is_root() {
         return None;
