@@ -1,8 +1,9 @@
-//! `ro-node-ablations`: what is left out of a strong read makes it slower, not weaker.
+//! `ro-node-ablations`: disabling an optimization makes strong reads slower, but not less consistent.
 
 use headwater_tests::cluster::Cluster;
 
-/// R1, R3: a read that fetches its own timestamp, or waits for the whole log, sees what one with all parts would.
+/// R1, R3: a read that fetches its own timestamp, or waits for the whole log, returns the same as an
+/// optimized one.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_parts_left_out_the_history_is_linearizable() {
     let mut cluster = Cluster::start(&[], &[]).await;

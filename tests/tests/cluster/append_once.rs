@@ -1,4 +1,4 @@
-//! Settling an append of unknown outcome.
+//! Resolving an append whose outcome is unknown.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ async fn a_repetition_waits_for_its_commit_mode() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plain_append_names_the_command_that_settles_it() {
-    // From log format 4 on, the command settles a lost response itself.
+    // From log format 4 on, the command resolves a lost response itself.
     let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
     let rw = cluster.rw.address();
     cli(rw, "append s zero").await;

@@ -1,4 +1,4 @@
-//! Checkpoints and log in an archive: what was restored is what there was, and ROs begin from there.
+//! The archive of checkpoints and log: a restore reproduces the original state, and ROs are seeded from it.
 
 mod clock;
 mod locations;
@@ -28,8 +28,8 @@ use serde_json::Value;
 
 const SHARDS: u64 = 7;
 
-/// A cluster of equals that keeps an archive, with checkpoints as often as tests need them.
-/// `kept`: what the log on disk may grow by while it waits for the archive.
+/// A cluster whose nodes all have the same settings, with an archive and frequent checkpoints. `kept` is
+/// `log-keep-bytes`, which limits the log that is retained for the archiver.
 async fn start(archive: &Path, kept: &str, transports: &[&str]) -> Cluster {
     fs::create_dir(archive).unwrap();
     let flags = [
@@ -41,14 +41,14 @@ async fn start(archive: &Path, kept: &str, transports: &[&str]) -> Cluster {
     Cluster::start_of_equals(&flags, transports).await
 }
 
-/// Writes, and remembers what there was after each write.
+/// Writes entries, and tracks the expected state.
 struct Writer {
     client: Client,
     state: Snapshot,
     written: u64,
-    /// Where the last write ended.
+    /// The end LSN of the last write.
     end: Lsn,
-    /// The state after the write that ended at that LSN and was acknowledged by that time, ms since 1970; only some of them.
+    /// Samples of the expected state, each with its last write's end LSN and acknowledgement time (Unix ms).
     states: Vec<(Lsn, u64, Snapshot)>,
 }
 
@@ -63,7 +63,8 @@ impl Writer {
         }
     }
 
-    /// The sooner it is written, the more of it comes between two looks at whether it is time for a checkpoint: a slow writer sees the log's bound.
+    /// Writes slowly while `is_so` holds. The RW checks only periodically whether a checkpoint is due, so a
+    /// fast writer would overshoot the log's size limit.
     async fn write_slowly_while(&mut self, what: &str, is_so: impl Fn() -> bool) {
         let patience = Instant::now() + PATIENCE;
         while is_so() {
@@ -89,7 +90,7 @@ impl Writer {
             self.end = lsn;
             if self.written.is_multiple_of(97) {
                 self.states.push((lsn, now_ms(), self.state.clone()));
-                // The next write is of another millisecond.
+                // The next write must get a later commit time.
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         }
@@ -100,12 +101,13 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-/// Runs `headwater restore`; gives its exit code and what it says.
+/// Runs `headwater restore`, and returns its exit code and JSON output.
 async fn restore(args: &[&str]) -> (i32, Value) {
     support::headwater(&[], &[&["restore"], args].concat()).await
 }
 
-/// An RW in `dir` that is restored from the archive there, with these flags, and what it shows.
+/// Restores the archive in `dir` with the flags `until`, and starts an RW on the result. Returns it and its
+/// contents.
 async fn restored(dir: &Path, name: &str, until: &[&str]) -> (Node, Snapshot) {
     let (archive, to) = (dir.join("archive"), dir.join(name));
     let args = [&[archive.to_str().unwrap(), "--to", to.to_str().unwrap()], until].concat();
@@ -129,7 +131,8 @@ async fn has_checkpoints(archive: &Path, count: usize) {
     eventually("there are checkpoints in the archive", look).await;
 }
 
-/// As of any LSN or time there is what had been acknowledged by then, also across crashes and promotions; and it is a cluster that works.
+/// A restore to an LSN or a time has exactly the writes acknowledged by then, even across crashes and
+/// promotions. The result is a working cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_reproduces_earlier_states() {
     let dir = tempfile::tempdir().unwrap();
@@ -158,7 +161,7 @@ async fn a_restore_reproduces_earlier_states() {
         }
     }
 
-    // Whole, with every node of the old cluster gone or not: it is another cluster.
+    // A full restore creates a new cluster, which the old cluster's nodes cannot join.
     let (rw, state) = restored(dir.path(), "whole", &[]).await;
     assert!(state == writer.state);
     let mut ro = Node::ro(dir.path(), "new", rw.address(), "auto");
@@ -174,7 +177,7 @@ async fn a_restore_reproduces_earlier_states() {
     old.spawn();
     old.logged("it belongs to another cluster named").await;
 
-    // Nothing is written over, and nothing is made up.
+    // A restore refuses to overwrite a data directory, and rejects targets outside the archived range.
     let to = rw.data_dir();
     let (again, _) = restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap()]).await;
     assert_ne!(again, 0);
@@ -194,7 +197,7 @@ async fn a_restore_reproduces_earlier_states() {
     assert_eq!(code, 5);
 }
 
-/// What an RW wrote that was passed over, and that its successor does not have, is not restored.
+/// A restore omits the writes of a superseded RW that its successor lacks.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_lost_in_a_promotion_are_not_restored() {
     let dir = tempfile::tempdir().unwrap();
@@ -223,7 +226,7 @@ async fn writes_lost_in_a_promotion_are_not_restored() {
     assert!(state == writer.state);
 }
 
-/// An RO that has nothing, and one that the log has left behind, get their checkpoint from the archive.
+/// A new RO, and one that needs deleted segments, both fetch their checkpoint from the archive.
 #[tokio::test(flavor = "multi_thread")]
 async fn ros_are_seeded_from_the_archive() {
     let dir = tempfile::tempdir().unwrap();
@@ -260,7 +263,8 @@ async fn ros_are_seeded_from_the_archive() {
     }
 }
 
-/// While the archive cannot be written the log is recycled all the same, within its bound; the gap ends with the next checkpoint.
+/// During an archive outage, the RW still deletes old segments to bound its log. The resulting gap in the
+/// archive ends at the next checkpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn archiving_resumes_after_an_outage() {
     let dir = tempfile::tempdir().unwrap();
@@ -269,7 +273,7 @@ async fn archiving_resumes_after_an_outage() {
     let mut writer = Writer::new(&cluster).await;
     writer.write(100).await;
     archived(&cluster.rw, writer.end).await;
-    // A file where the folder was: nothing can be written there, whoever one is.
+    // A file in place of the directory makes writes fail, even for root.
     let aside = dir.path().join("aside");
     fs::rename(&archive, &aside).unwrap();
     fs::write(&archive, "").unwrap();
@@ -279,7 +283,7 @@ async fn archiving_resumes_after_an_outage() {
         let files = fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
         files.filter(|path| path.extension().is_some_and(|e| e == "wal")).count()
     };
-    // Two checkpoints' log, what is kept, and the space ahead.
+    // The limit covers two checkpoint intervals, `log-keep-bytes` and the preallocated segments.
     writer.write_slowly_while("the log does not stay bounded", || log_files() >= 20).await;
     writer
         .write_slowly_while("no gap is logged", || !cluster.rw.log().contains("the archive has a gap"))
@@ -299,7 +303,8 @@ async fn archiving_resumes_after_an_outage() {
     assert!(state == writer.state);
 }
 
-/// The next RW goes on where the archived log ended, though a checkpoint beyond that was archived already.
+/// A restarted RW resumes archiving at the end of the archived log, even if a later checkpoint is already
+/// archived.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     let dir = tempfile::tempdir().unwrap();
@@ -310,7 +315,8 @@ async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     archived(&cluster.rw, writer.states[0].0).await;
     cluster.rw.kill();
     let earlier = support::objects(&archive, ".log");
-    // The 400 writes cause exactly one checkpoint. After a second, the RW would recycle the log that is deleted below.
+    // The 400 writes cause exactly one checkpoint. After a second, the RW would delete its own copy of the
+    // log that is removed from the archive below.
     cluster.rw.set("archive-every", "1h").set("checkpoint-bytes", "380KiB");
     cluster.rw.start().await;
     writer.write(300).await;
@@ -332,13 +338,14 @@ async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     assert!(state == expected);
 }
 
-/// E4: a checkpoint begins before the place from which the next RW went on, and holds what that one does not have: no RO begins with it.
+/// E4: a checkpoint can start before the LSN at which the next RW took over, and still contain writes that
+/// this RW lacks. No RO may be seeded from it.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_ro_is_seeded_with_writes_lost_in_a_promotion() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("archive");
     let mut cluster = start(&archive, "8MiB", &["shm"]).await;
-    // So much that a checkpoint takes a while.
+    // Enough data that writing a checkpoint takes a while.
     let client = cluster.rw.client(PATIENCE).await;
     for shard in 0..1000 {
         let shard = ShardName::new(&format!("much-{shard}")).unwrap();

@@ -68,8 +68,8 @@ pub(crate) async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
     eventually("one node is the RW and all others follow it", look).await
 }
 
-/// E3, E4: killed or paused, the RW is replaced, and comes back as an RO; nothing acknowledged is lost, no strong read is stale on any node,
-/// the one that was paused least of all.
+/// E3, E4: a killed or paused RW is replaced, and rejoins as an RO. No acknowledged write is lost, and no
+/// node serves a stale strong read, not even the resumed RW.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_rw_is_replaced_and_rejoins_as_an_ro() {
     let etcd = Etcd::start().await;
@@ -97,8 +97,8 @@ async fn a_failed_rw_is_replaced_and_rejoins_as_an_ro() {
     assert_equal(&cluster).await;
 }
 
-/// Without etcd nobody takes over, and the RW acknowledges nothing more before somebody could; when it is back, it goes on, with or
-/// without what it knew. One that only stands still is no better than none.
+/// While etcd is down or paused, no failover happens, and the RW stops serving before its leader lease can
+/// expire. Service resumes when etcd returns, with or without its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn service_resumes_after_etcd_is_killed_wiped_or_paused() {
     let mut etcd = Etcd::start().await;
@@ -136,7 +136,7 @@ async fn service_resumes_after_etcd_is_killed_wiped_or_paused() {
     }
 }
 
-/// An RW that has never had another node comes back, whether or not anything was written.
+/// The RW of a single-node cluster resumes its role, whether or not anything was written.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_becomes_the_rw_again_after_a_crash() {
     let etcd = Etcd::start().await;
@@ -155,7 +155,8 @@ async fn a_single_node_becomes_the_rw_again_after_a_crash() {
     }
 }
 
-/// Where nobody reigns for a while, a node that has lost its disk does not begin another cluster over the one that there is.
+/// While the cluster has no RW, a node that has lost its disk must not bootstrap a second cluster in its
+/// place.
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_is_refused_if_the_cluster_exists_in_etcd() {
     let etcd = Etcd::start().await;
@@ -174,7 +175,8 @@ async fn bootstrap_is_refused_if_the_cluster_exists_in_etcd() {
     settled(&ros, Epoch::new(1)).await;
 }
 
-/// Node by node a cluster comes to use etcd, its ROs first. Nothing keeps an RW from acknowledging that etcd does not know.
+/// A cluster adopts etcd node by node, ROs first. An RW that holds no leader lease cannot be fenced through
+/// etcd.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_that_does_not_use_etcd_is_not_replaced() {
     let etcd = Etcd::start().await;
@@ -196,11 +198,10 @@ async fn an_rw_that_does_not_use_etcd_is_not_replaced() {
     assert_equal(&cluster).await;
 }
 
-/// By hand as well: the right to reign goes with it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_transfers_the_leader_lease() {
     let etcd = Etcd::start().await;
-    // The RW gives its right up, so that nobody waits for it to run out; and it must not while a busy machine holds the RW up.
+    // The TTL is so long that the lease cannot expire, even on a busy machine. So the RW must release it.
     let cluster = cluster(&etcd, "60s", "local").await;
     let load = load(&cluster, 300).await;
     let mut epoch = Epoch::new(1);
@@ -208,15 +209,16 @@ async fn a_switchover_transfers_the_leader_lease() {
         load.writes(50).await;
         assert_eq!(hand_over(&cluster.client().await, to).await.name, to);
         let all: Vec<_> = cluster.nodes().collect();
-        let (rw, reigns) = settled(&all, epoch).await;
+        let (rw, new_epoch) = settled(&all, epoch).await;
         assert_eq!(rw, to);
-        epoch = reigns;
+        epoch = new_epoch;
     }
     load.stop().await.assert_linearizable();
     assert_equal(&cluster).await;
 }
 
-/// etcd does not know who is gone, but those who are left do, also of one that joined while one of them was away.
+/// The surviving nodes know from their member lists, not from etcd, which member is missing. That includes
+/// one that joined while one of them was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_waits_for_an_ro_that_may_hold_the_only_copy_of_a_write() {
     let etcd = Etcd::start().await;
@@ -250,7 +252,7 @@ async fn failover_waits_for_an_ro_that_may_hold_the_only_copy_of_a_write() {
     assert_eq!(client.head(&shard, Consistency::Strong).await.unwrap().entry.unwrap().data, "two");
 }
 
-/// As behind a translation of addresses that leads nobody back.
+/// As behind a NAT without hairpinning.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_cannot_reach_its_advertised_address_is_elected() {
     let etcd = Etcd::start().await;

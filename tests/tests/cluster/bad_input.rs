@@ -1,5 +1,5 @@
-//! Strangers, the careless and the malicious: each is told what is wrong where there is someone to tell, and nobody else
-//! notices.
+//! Malformed input, misbehaving clients and misconfigured ROs. Each gets an error where possible, and other
+//! clients are unaffected.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::support::shard;
 
-/// The node takes a write, or an RO has all of them: it works.
+/// Asserts that the RW commits a write, and that every RO serves it.
 async fn assert_works(cluster: &Cluster) {
     let rw = cluster.rw.connect().await;
     let s = shard("works");
@@ -30,16 +30,16 @@ async fn assert_works(cluster: &Cluster) {
     }
 }
 
-/// Reads until the node closes; gives what came.
+/// Reads until the node closes the connection, and returns the bytes.
 async fn until_closed(mut stream: TcpStream) -> Vec<u8> {
     let mut got = Vec::new();
-    // A connection that is reset is closed as well.
+    // A reset counts as a close.
     let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut got)).await;
     assert!(read.is_ok(), "the connection stays open");
     got
 }
 
-async fn greeted(address: &str, protocol: [u8; 8]) -> TcpStream {
+async fn after_preamble(address: &str, protocol: [u8; 8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&opening(protocol)).await.unwrap();
     let mut answer = [0; OPENING_BYTES];
@@ -48,7 +48,7 @@ async fn greeted(address: &str, protocol: [u8; 8]) -> TcpStream {
     stream
 }
 
-/// Bytes that differ from run to run of this function, and are the same in every run of the test.
+/// Pseudorandom bytes that depend only on `seed`.
 fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
@@ -66,17 +66,17 @@ async fn garbage_closes_its_own_connection_and_no_other() {
     for node in cluster.nodes() {
         let bystander = node.connect().await;
         for seed in 0..40 {
-            // Instead of an opening; after one; after one of the other protocol.
+            // Send garbage in place of the preamble, and then after the preamble of each protocol.
             let mut stream = TcpStream::connect(node.address()).await.unwrap();
             let _ = stream.write_all(&noise(seed, 100 + seed as usize * 50)).await;
             assert_eq!(until_closed(stream).await, b"");
             for protocol in [CLIENT, REPLICATION] {
-                let mut stream = greeted(node.address(), protocol).await;
+                let mut stream = after_preamble(node.address(), protocol).await;
                 let mut bytes = noise(seed + 100, 2000);
-                // A length that could be, so that it is the rest that is judged.
+                // A valid frame length, so that the node parses the body.
                 bytes[..4].copy_from_slice(&(100 + seed as u32).to_le_bytes());
                 let _ = stream.write_all(&bytes).await;
-                // To be seen through, not waited for: what is cut short is an end.
+                // End the stream, so that the node does not wait for the rest of an incomplete frame.
                 let _ = stream.shutdown().await;
                 until_closed(stream).await;
             }
@@ -92,12 +92,12 @@ async fn invalid_frame_lengths_are_rejected_at_once() {
     let cluster = Cluster::start(&[], &["shm"]).await;
     for node in cluster.nodes() {
         for length in [0, 1, 8, FRAME_BYTES_MAX as u32 + 1, u32::MAX] {
-            let mut stream = greeted(node.address(), CLIENT).await;
+            let mut stream = after_preamble(node.address(), CLIENT).await;
             stream.write_all(&length.to_le_bytes()).await.unwrap();
             stream.write_all(&[1; 20]).await.unwrap();
             assert_eq!(until_closed(stream).await, b"", "a frame of {length} bytes");
         }
-        // Every request cut short at every place: closed at once when the client says that no more comes.
+        // Truncate a request at every offset. The node closes the connection as soon as the stream ends.
         let mut frame = BytesMut::new();
         let request = Request::CompareAndSet {
             shard: shard("cut"),
@@ -107,7 +107,7 @@ async fn invalid_frame_lengths_are_rejected_at_once() {
         };
         RequestFrame { id: 7, deadline_ms: 0, request }.encode(&mut frame);
         for end in 0..frame.len() {
-            let mut stream = greeted(node.address(), CLIENT).await;
+            let mut stream = after_preamble(node.address(), CLIENT).await;
             stream.write_all(&frame[..end]).await.unwrap();
             stream.shutdown().await.unwrap();
             assert_eq!(until_closed(stream).await, b"", "{end} bytes of a frame");
@@ -145,7 +145,7 @@ async fn silent_connections_are_closed() {
             stream.write_all(&opening(CLIENT)[..bytes]).await.unwrap();
             silent.spawn(until_closed(stream));
         }
-        let stream = greeted(node.address(), REPLICATION).await;
+        let stream = after_preamble(node.address(), REPLICATION).await;
         silent.spawn(until_closed(stream));
     }
     assert_works(&cluster).await;
@@ -154,7 +154,8 @@ async fn silent_connections_are_closed() {
     }
 }
 
-/// Many large answers are asked for and none is read: it costs that client its answers, and the node little memory.
+/// A client requests many large responses and reads none. The node's memory stays bounded, and it serves
+/// other clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_never_reads_does_not_affect_others() {
     let cluster = Cluster::start(&[], &["shm"]).await;
@@ -175,12 +176,12 @@ async fn a_client_that_never_reads_does_not_affect_others() {
     for node in cluster.nodes() {
         node.connect().await.head(&s, Consistency::Strong, PATIENCE).await.unwrap();
         let before = node.memory_bytes();
-        let mut deaf = Vec::new();
+        let mut non_readers = Vec::new();
         for _ in 0..8 {
-            let mut stream = greeted(node.address(), CLIENT).await;
-            // As much as the node takes; 10 GB of answers are asked for on each connection.
+            let mut stream = after_preamble(node.address(), CLIENT).await;
+            // Send as much as the node accepts. The requests of each connection ask for 10 GB of responses.
             let _ = tokio::time::timeout(Duration::from_millis(200), stream.write_all(&requests)).await;
-            deaf.push(stream);
+            non_readers.push(stream);
         }
         let other = node.connect().await;
         for _ in 0..50 {
@@ -192,7 +193,7 @@ async fn a_client_that_never_reads_does_not_affect_others() {
     assert_works(&cluster).await;
 }
 
-/// Clients leave the node the descriptors that it needs for the log and for its ROs, however many come.
+/// However many clients connect, the node reserves file descriptors for its log and its ROs.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_cannot_take_the_descriptors_that_the_log_needs() {
     let dir = tempfile::tempdir().unwrap();
@@ -213,7 +214,7 @@ async fn clients_cannot_take_the_descriptors_that_the_log_needs() {
         }
     }
     assert!(served.len() < 320 && turned_away > 80, "{} served, {turned_away} not", served.len());
-    // Many segments, each a file to be made and opened.
+    // Fill many segments, each of which needs a file descriptor.
     let mut head = None;
     for _ in 0..64 {
         match connection.compare_and_set(&shard, head, Bytes::from(vec![7; 16_000]), PATIENCE).await.unwrap()
@@ -228,7 +229,7 @@ async fn clients_cannot_take_the_descriptors_that_the_log_needs() {
     node.history().assert_linearizable();
 }
 
-/// Each asks one thing while all the others are connected.
+/// Each connection sends one request while all the others are open.
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_connections_are_served_at_once() {
     const CONNECTIONS: usize = 10_000;
@@ -274,8 +275,8 @@ async fn ten_thousand_connections_are_served_at_once() {
     assert_works(&cluster).await;
 }
 
-/// Starts an RO of `rw` that must give up, and gives what it says.
-async fn gives_up(cluster: &Cluster, name: &str, rw: &str, flags: &[(&'static str, &str)]) -> String {
+/// Starts an RO of `rw` that must exit with an error, and returns its log.
+async fn failing_ro_log(cluster: &Cluster, name: &str, rw: &str, flags: &[(&'static str, &str)]) -> String {
     let mut ro = cluster.ro(name, rw, "auto");
     for (flag, value) in flags {
         ro.set(flag, value);
@@ -286,8 +287,8 @@ async fn gives_up(cluster: &Cluster, name: &str, rw: &str, flags: &[(&'static st
     ro.log()
 }
 
-/// Something else that listens: it greets so, and hangs up.
-async fn stranger(greeting: &'static [u8]) -> (String, tokio::task::JoinHandle<()>) {
+/// A server of another protocol, which sends `greeting` and closes the connection.
+async fn foreign_server(greeting: &'static [u8]) -> (String, tokio::task::JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let listening = tokio::spawn(async move {
@@ -310,19 +311,20 @@ async fn an_ro_with_a_wrong_upstream_reports_the_cause_and_exits() {
     drop(of_an_ro);
 
     let itself = format!("127.0.0.1:{}", free_port());
-    let said = gives_up(&cluster, "of-itself", &itself, &[("listen", &itself)]).await;
+    let said = failing_ro_log(&cluster, "of-itself", &itself, &[("listen", &itself)]).await;
     assert!(said.contains("no other node is known"), "{said}");
 
-    let said = gives_up(&cluster, "of-another-cluster", rw, &[("cluster", "south")]).await;
+    let said = failing_ro_log(&cluster, "of-another-cluster", rw, &[("cluster", "south")]).await;
     assert!(said.contains("it belongs to cluster headwater, not south"), "{said}");
 
-    // Something that greets first, as many do.
-    let (address, listening) = stranger(b"SSH-2.0-OpenSSH_9.6\r\n").await;
-    let said = gives_up(&cluster, "of-ssh", &address, &[]).await;
+    // A server that sends a banner first, as many do.
+    let (address, listening) = foreign_server(b"SSH-2.0-OpenSSH_9.6\r\n").await;
+    let said = failing_ro_log(&cluster, "of-ssh", &address, &[]).await;
     assert!(said.contains(&format!("{address} is not a Headwater node")), "{said}");
     listening.abort();
-    // Something that hangs up: an RW does that too, when it stops or has too many connections. So it is tried again.
-    let (address, listening) = stranger(b"").await;
+    // A server that closes at once. So does an RW that is shutting down or has too many connections, so the
+    // RO retries.
+    let (address, listening) = foreign_server(b"").await;
     let mut ro = cluster.ro("of-nothing", &address, "auto");
     ro.start().await;
     ro.logged(&format!("{address}: connection closed during the handshake; is that a Headwater node?")).await;
@@ -332,7 +334,8 @@ async fn an_ro_with_a_wrong_upstream_reports_the_cause_and_exits() {
     cluster.rw.until("only its own RO is attached", |status| status.replicas.len() == 1).await;
 }
 
-/// A release that speaks this version and the next is talked with in this one: so nodes are replaced one by one.
+/// A client that also supports a newer protocol version is served in the common one. Rolling upgrades depend
+/// on this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_client_with_a_common_protocol_version_is_served() {
     let cluster = Cluster::start(&[], &["shm"]).await;
@@ -358,7 +361,7 @@ async fn a_newer_client_with_a_common_protocol_version_is_served() {
     }
 }
 
-/// A transport that was asked for and is not there is an error that says why, not another transport.
+/// An RO does not fall back from a transport that was requested explicitly.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_with_an_unavailable_transport_reports_it_and_exits() {
     let dir = tempfile::tempdir().unwrap();
@@ -371,7 +374,7 @@ async fn an_ro_with_an_unavailable_transport_reports_it_and_exits() {
     assert!(!ro.exited().await.success());
     let log = ro.log();
     assert!(log.contains("the requested transport verbs is unavailable"), "{log}");
-    // Left to choose, it takes what there is, and says why it is not more.
+    // With `auto`, it falls back to tcp, and reports why the faster transports are unavailable.
     let mut ro = Node::ro(dir.path(), "free", rw.address(), "auto");
     ro.start().await;
     ro.attached().await;
@@ -380,7 +383,7 @@ async fn an_ro_with_an_unavailable_transport_reports_it_and_exits() {
     assert!(upstream.why.contains("no shm: ") && upstream.why.contains("; no verbs: "), "{}", upstream.why);
 }
 
-/// The RW may only be late: an RO that finds nobody tries on, and says so.
+/// The RW may just be starting late, so an RO that cannot connect logs that and retries.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_retries_until_its_rw_starts() {
     let mut cluster = Cluster::start(&[], &[]).await;
@@ -416,7 +419,8 @@ async fn an_ro_that_alternates_between_seeds_logs_each_failure_once() {
     assert_eq!(ro.log().matches(&refused).count(), 1, "{}", ro.log());
 }
 
-/// Another cluster of the same name has taken the RW's address: the RO, which holds the first one's state, does not mix them.
+/// Another cluster with the same name has taken over the RW's address. The RO keeps the first cluster's
+/// state.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_does_not_follow_another_cluster_at_its_rws_address() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;

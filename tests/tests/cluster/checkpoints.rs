@@ -1,4 +1,4 @@
-//! Checkpoints of RW and ROs under load: what they make needless is given back, and what they hold is enough to go on from.
+//! Checkpoints of the RW and ROs under load: obsolete files are deleted, and nodes recover from what remains.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -16,24 +16,24 @@ use crate::support::assert_equal;
 
 const SOON: Duration = Duration::from_millis(300);
 
-/// Checkpoints as often as tests need them.
+/// Settings for frequent checkpoints.
 const OFTEN: [(&str, &str); 2] = [("checkpoint-bytes", "300KiB"), ("log-keep-bytes", "128KiB")];
 
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
-    // The node may not have made it yet.
+    // The directory may not exist yet.
     let files = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|e| e == extension)).collect();
     files.sort();
     files
 }
 
-/// The number in a file's name.
+/// The LSN in a file's name.
 fn lsn(path: &Path) -> u64 {
     path.file_stem().unwrap().to_str().unwrap().parse().unwrap()
 }
 
-/// Waits until a node's log begins after `lsn`.
-async fn recycled(node: &Node, lsn_at_least: u64) {
+/// Waits until the node's first segment starts after `lsn_at_least`.
+async fn until_log_starts_after(node: &Node, lsn_at_least: u64) {
     let look = || {
         let first = files(&node.data_dir(), "wal").first().map(|path| lsn(path));
         std::future::ready(first.filter(|first| *first > lsn_at_least))
@@ -41,9 +41,9 @@ async fn recycled(node: &Node, lsn_at_least: u64) {
     eventually("the log's beginning is given back", look).await;
 }
 
-/// Waits until a node has two checkpoints at most, and of its log no segment that ends before what both the older one and the ROs
-/// need: `log-keep-bytes` at most before it.
-async fn kept_is_what_is_needed(node: &Node) {
+/// Waits until the node has at most two checkpoints, and no segment that ends more than `log-keep-bytes`
+/// before the older one.
+async fn until_obsolete_files_are_deleted(node: &Node) {
     let look = || {
         let checkpoints = files(&node.data_dir(), "checkpoint");
         let second_segment = files(&node.data_dir(), "wal").get(1).map(|path| lsn(path));
@@ -85,14 +85,15 @@ async fn start(transports: &[&str]) -> (Cluster, Load) {
     (cluster, load)
 }
 
-/// S3, W7, R5: killed at any moment, nodes start from a checkpoint and what followed it, and nothing is missing or stale.
+/// S3, W7, R5: a node that is killed at any moment recovers from a checkpoint and the log after it. No write
+/// is lost, and no read is stale.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_start_from_their_checkpoints_with_nothing_missing() {
     let (mut cluster, load) = start(&["shm", "tcp"]).await;
     for round in 1..=3 {
         let before = lsn(&files(&cluster.rw.data_dir(), "wal")[0]);
-        recycled(&cluster.rw, before).await;
-        recycled(&cluster.ros[0], 0).await;
+        until_log_starts_after(&cluster.rw, before).await;
+        until_log_starts_after(&cluster.ros[0], 0).await;
         cluster.rw.kill();
         cluster.ros[round % 2].kill();
         cluster.rw.start().await;
@@ -103,11 +104,12 @@ async fn nodes_start_from_their_checkpoints_with_nothing_missing() {
     load.stop().await.assert_linearizable();
     assert_equal(&cluster).await;
     for node in cluster.nodes() {
-        kept_is_what_is_needed(node).await;
+        until_obsolete_files_are_deleted(node).await;
     }
 }
 
-/// S4: an RO further back than the log is rebuilt from a checkpoint, refuses strong reads until then, and is equal after.
+/// S4: an RO that needs segments that the RW has deleted is rebuilt from a checkpoint. It serves no stale
+/// strong read meanwhile, and ends with the RW's state.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
     for data_dir in [None, Some("none")] {
@@ -116,7 +118,7 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
         let late = &mut cluster.ros[1];
         late.kill();
         let behind = lsn(files(&late.data_dir(), "wal").last().unwrap()) + (64 << 10);
-        recycled(&cluster.rw, behind).await;
+        until_log_starts_after(&cluster.rw, behind).await;
         let late = &mut cluster.ros[1];
         if let Some(data_dir) = data_dir {
             late.set("data-dir", data_dir);
@@ -125,7 +127,7 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
         late.attached().await;
         late.logged("rebuilt from a checkpoint").await;
         load.writes(30).await;
-        // And one that has nothing at all.
+        // A new RO is seeded from a checkpoint too.
         let new = cluster.ro("new", cluster.rw.address(), "tcp");
         cluster.ros.push(new);
         cluster.ros[2].start().await;
@@ -133,7 +135,7 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
         load.writes(30).await;
         load.stop().await.assert_linearizable();
         assert_equal(&cluster).await;
-        // What was rebuilt is enough to reign from.
+        // A rebuilt RO can become the RW.
         if data_dir.is_none() {
             let client = cluster.ros[1].client(PATIENCE).await;
             hand_over(&client, "ro1").await;
@@ -151,11 +153,12 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
     }
 }
 
-/// Also where nobody writes: the record with which a checkpoint ends is not in the log of an RW that began with it itself.
+/// An RW that was itself seeded from a checkpoint lacks that checkpoint's last record in its log. Seeding
+/// must still work, even without further writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_checkpoint_that_an_rw_started_from_can_seed_ros() {
     let (mut cluster, load) = start(&[]).await;
-    recycled(&cluster.rw, 0).await;
+    until_log_starts_after(&cluster.rw, 0).await;
     load.stop().await;
     let mut first = cluster.ro("first", cluster.rw.address(), "shm");
     first.start().await;
@@ -169,25 +172,26 @@ async fn the_checkpoint_that_an_rw_started_from_can_seed_ros() {
     assert_equal(&cluster).await;
 }
 
-/// An RO whose checkpoint comes in pieces takes it up where it was, and reads weakly meanwhile as before.
+/// The RO resumes the transfer at the offset that it had reached, and rejects strong reads meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_checkpoint_transfer_resumes() {
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&OFTEN).await;
     let client = cluster.rw.client(PATIENCE).await;
-    // More than sockets hold.
+    // More data than the socket buffers hold.
     let mut lsn_of_last = None;
     for shard in 0..3000 {
         let shard = ShardName::new(&format!("s{shard}")).unwrap();
         lsn_of_last = Some(client.append(&shard, vec![7; 8000].into()).await.unwrap().1);
     }
-    // Of a newer one it would begin anew. That is due when the log has grown by as much as the newest has bytes.
+    // A newer checkpoint would restart the transfer. One is due when the log has grown by the size of the
+    // newest.
     let no_more_is_due = || {
         let newest = files(&cluster.rw.data_dir(), "checkpoint").pop()?;
         let grown = lsn_of_last?.get().saturating_sub(lsn(&newest));
         (grown < newest.metadata().ok()?.len()).then_some(())
     };
     eventually("the last checkpoint is there", || std::future::ready(no_more_is_due())).await;
-    recycled(&cluster.rw, 0).await;
+    until_log_starts_after(&cluster.rw, 0).await;
     proxy.set(Mode::HeldAfter(4 << 20));
     let mut ro = cluster.ro("ro0", proxy.address(), "tcp");
     ro.spawn();
@@ -209,7 +213,7 @@ async fn an_interrupted_checkpoint_transfer_resumes() {
     assert_equal(&cluster).await;
 }
 
-/// A checkpoint whose bytes are not what they were is passed over: the one before it and the log since have the same.
+/// The node recovers the same state from the previous checkpoint and the log after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_checkpoint_is_skipped() {
     let (mut cluster, load) = start(&["shm"]).await;
@@ -229,7 +233,7 @@ async fn a_corrupt_checkpoint_is_skipped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_rw_quarantines_a_corrupt_checkpoint_and_offers_the_previous_one() {
     let (mut cluster, load) = start(&[]).await;
-    recycled(&cluster.rw, 0).await;
+    until_log_starts_after(&cluster.rw, 0).await;
     load.stop().await.assert_linearizable();
     // A further checkpoint would hide the corrupt one.
     cluster.rw.kill();

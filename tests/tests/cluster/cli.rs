@@ -1,4 +1,5 @@
-//! The `headwater` command against a running cluster: whole logs in and out again, and what scripts rely on.
+//! The `headwater` command against a running cluster: importing and exporting logs, and the behavior that
+//! scripts rely on.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +11,7 @@ use headwater_protocol::ShardName;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
 use serde_json::Value;
 
-/// Each log's files by number, each with its bytes.
+/// The contents of each log's files, by file number.
 type Logs = BTreeMap<String, BTreeMap<u64, Vec<u8>>>;
 
 fn read_logs(dir: &Path) -> Logs {
@@ -33,7 +34,7 @@ fn has_gap(log: &BTreeMap<u64, Vec<u8>>) -> bool {
     log.keys().zip(log.keys().skip(1)).any(|(one, next)| one + 1 != *next)
 }
 
-/// Runs the command; gives its exit code, and what it says, as JSON.
+/// Runs the command, and returns its exit code and JSON output.
 async fn headwater(cluster: &Cluster, args: &[&str]) -> (i32, Value) {
     let nodes: Vec<_> = cluster.nodes().map(|node| node.address().to_owned()).collect();
     let mut command = std::process::Command::new(program("headwater"));
@@ -90,7 +91,7 @@ async fn round_trip(dir: &Path, complete_logs: usize, logs_with_gaps: usize) {
     assert_eq!(code, 1);
     assert_eq!((&report["already_there"], &report["entries_added"]), (&whole.len().into(), &0.into()));
 
-    // Also after a crash, and also from the ROs, where an export reads.
+    // The data survives a crash, and reaches the ROs, from which an export reads.
     cluster.crash_rw().await;
     let out = cluster.dir.path().join("out");
     let (code, report) = headwater(&cluster, &["export", out.to_str().unwrap()]).await;
@@ -109,7 +110,8 @@ async fn exit_codes_reflect_the_outcome() {
     assert_eq!((code, &mismatch["head"]), (3, &0.into()), "a mismatch, and the head");
     let (code, appended) = run(&["append", "s", "c"]).await;
     assert_eq!((code, &appended["seqno"]), (0, &1.into()));
-    // That it cannot be said does not undo it: who tried again would write twice.
+    // A committed write exits with 0 even if printing the result fails. Otherwise a script would retry and
+    // write twice.
     let mut unheard = std::process::Command::new(program("headwater"));
     unheard.args(["--nodes", cluster.rw.address(), "append", "s", "d"]);
     unheard.stdout(std::fs::File::options().write(true).open("/dev/full").unwrap());
@@ -130,7 +132,7 @@ async fn exit_codes_reflect_the_outcome() {
         let (code, status) = run(&["status"]).await;
         assert_eq!(code, 0);
         let nodes = status["nodes"].as_array().unwrap().iter();
-        // None of one that is not quick enough.
+        // A node that responds too slowly has no role in the output.
         nodes.map(|node| node["status"]["role"].as_str().map(str::to_owned)).collect::<Option<Vec<_>>>()
     };
     let mut roles = eventually("all nodes say what they are", roles).await;
@@ -153,7 +155,7 @@ async fn a_running_and_a_killed_rws_log_can_be_checked_and_dumped() {
     }
 }
 
-/// The shortest way to see it all: a cluster of its own, and its own verdict.
+/// The demo starts its own cluster, and checks its own results.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_passes_its_checks() {
     let cluster = Cluster::start(&[], &[]).await;

@@ -29,21 +29,21 @@ const RECEIVED: &str = "received 1";
 const FLUSHED: &str = "flushed 1";
 const APPLIED: &str = "applied 1";
 
-/// What is there afterwards, of a write that was on every disk and the last one.
+/// The expected entries if both writes survive. The older one was on every disk.
 const KEPT: &[&str] = &["older", "last"];
 const LOST: &[&str] = &["older"];
 const IS_LOST: &str = "this mode loses an acknowledged write in this failure";
 
-/// So long that a busy machine does not end a link: an RO whose disk hangs could not make a new one.
+/// Long enough that no link times out on a busy machine. An RO whose disk hangs could not attach again.
 const LEASE: (&str, &str) = ("lease", "1s");
-/// For a write that is to end as unknown.
+/// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(800);
 
 fn shard() -> ShardName {
     ShardName::new("s").unwrap()
 }
 
-/// Writes the next of [`KEPT`]. A mismatch is an answer that these tests do not get.
+/// Writes one of the entries in [`KEPT`]. Panics on a mismatch.
 async fn write(node: &Node, data: &'static str, deadline: Duration) -> Result<Lsn, ClientError> {
     let before = (data == KEPT[1]).then_some(Seqno::ZERO);
     match node.connect().await.compare_and_set(&shard(), before, data.into(), deadline).await? {
@@ -52,22 +52,22 @@ async fn write(node: &Node, data: &'static str, deadline: Duration) -> Result<Ls
     }
 }
 
-/// What a node reads strongly, as soon as it may.
+/// The shard's entries, from a strong read that is retried until the node can serve it.
 async fn left(node: &Node) -> Vec<String> {
     let scan = node.client(PATIENCE).await.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong).await;
     scan.unwrap().entries.iter().map(|entry| String::from_utf8_lossy(&entry.data).into_owned()).collect()
 }
 
-/// An RW and two ROs, which reach it through a network of their own.
+/// An RW and two ROs that reach it through a proxy.
 struct Scene {
     cluster: Cluster,
     network: Proxy,
-    /// The first RO's.
+    /// Controls the first RO's disk.
     disk: FaultyHost,
 }
 
 impl Scene {
-    /// One write is on all three disks.
+    /// Starts the cluster, with one write that is on all three disks.
     async fn begin(mode: &str) -> Scene {
         let (mut cluster, network) = Cluster::start_behind_proxy(&[("commit", mode), LEASE]).await;
         let mut first = cluster.ro("ro0", network.address(), "tcp");
@@ -76,7 +76,7 @@ impl Scene {
         cluster.ros.push(first);
         cluster.add_ro_of(network.address(), "tcp").await;
         for ro in &cluster.ros {
-            // Who promotes one of them must know of both.
+            // A promotion must find both ROs in either one's member list.
             ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
         }
         for ro in &cluster.ros {
@@ -90,7 +90,8 @@ impl Scene {
         Scene { cluster, network, disk }
     }
 
-    /// The last write is on the RW's disk; beside that nowhere with `local`, and else in the first RO's memory; with `flushed` on its disk.
+    /// Adds a last write, which is on the RW's disk. With `local`, it has no other copy. With `flushed`, it
+    /// is also on the first RO's disk, and in the other modes only in that RO's memory.
     async fn with_a_last_write(mode: &str) -> Scene {
         let scene = Scene::begin(mode).await;
         let [first, second] = &scene.cluster.ros[..] else { panic!("two ROs") };
@@ -102,7 +103,7 @@ impl Scene {
         scene
     }
 
-    /// The RW's host is gone, with its disk, and nobody answers for it. `expected` says whether that loses the last write.
+    /// Kills the RW and deletes its data directory. `expected` says whether that loses the last write.
     fn lose_rw(mut self, expected: &[&str]) -> Cluster {
         if expected == LOST {
             self.cluster.history().waive(IS_LOST);
@@ -218,14 +219,15 @@ async fn durability_by_mode_when_the_rw_loses_its_disk_and_the_ros_crash() {
     case(APPLIED, LOST).await;
 }
 
-/// `stay` ROs stay with the RW that is passed over. What it acknowledges then is lost.
-async fn passed_over(mode: &'static str, stay: usize, acknowledges: bool) {
+/// Supersedes a running RW by a forced promotion, while `stay` ROs remain with it. Any write that it
+/// acknowledges afterwards is lost.
+async fn supersede_rw(mode: &'static str, stay: usize, acknowledges: bool) {
     let Scene { cluster, network, .. } = Scene::begin(mode).await;
     if acknowledges {
         cluster.history().waive(IS_LOST);
     }
     let (with_it, without_it) = cluster.ros.split_at(stay);
-    // Nothing that could tell it of the next one comes through.
+    // Keep the RW from learning of its successor.
     network.set(Mode::Held);
     cluster.rw.pause();
     with_it.iter().for_each(Node::pause);
@@ -257,16 +259,16 @@ async fn passed_over(mode: &'static str, stay: usize, acknowledges: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn durability_by_mode_when_a_running_rw_is_superseded() {
-    passed_over(LOCAL, 0, true).await;
-    passed_over(RECEIVED, 0, false).await;
-    passed_over(FLUSHED, 0, false).await;
-    passed_over(APPLIED, 0, false).await;
-    passed_over(RECEIVED, 1, true).await;
-    passed_over(FLUSHED, 1, true).await;
-    passed_over(APPLIED, 1, true).await;
+    supersede_rw(LOCAL, 0, true).await;
+    supersede_rw(RECEIVED, 0, false).await;
+    supersede_rw(FLUSHED, 0, false).await;
+    supersede_rw(APPLIED, 0, false).await;
+    supersede_rw(RECEIVED, 1, true).await;
+    supersede_rw(FLUSHED, 1, true).await;
+    supersede_rw(APPLIED, 1, true).await;
 }
 
-/// An RW and an RO, which has one write and is away; and another RO, which joined meanwhile.
+/// An RW, an RO that has one write and is down, and a second RO that has joined since.
 async fn with_an_ro_that_joined_while_the_other_was_away() -> Cluster {
     let mut cluster = Cluster::start(&[("commit", RECEIVED)], &["shm"]).await;
     let lsn = write(&cluster.rw, "older", PATIENCE).await.unwrap();
@@ -291,7 +293,8 @@ async fn both_count(cluster: &Cluster) {
     cluster.rw.until("commits may rest on both", count).await;
 }
 
-/// It would be promoted without the one that it does not know of: so nothing is acknowledged that only that one has.
+/// The first RO can be promoted without the new member, which it does not know. So the RW must not
+/// acknowledge a write that only the new member has received.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_that_missed_a_join_is_promoted_without_loss() {
     let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;
@@ -303,7 +306,7 @@ async fn an_ro_that_missed_a_join_is_promoted_without_loss() {
     assert_eq!(left_after_a_lone_promotion(&mut cluster).await, LOST, "it was not acknowledged");
 }
 
-/// From then on, it is missed by whoever was away, too.
+/// Once the returning RO has the new member list, its promotion quorum includes the new member.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_that_knows_a_new_member_is_not_promoted_without_it() {
     let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;
@@ -330,7 +333,7 @@ fn forget(cluster: &Cluster, node: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// One that never comes back holds nobody up for ever; and only what others have, too, is given up with it.
+/// Removing a lost member unblocks commits. The RW allows it only if no write can be lost with that member.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_member_is_removed_only_once_another_ro_has_the_log() {
     let mut cluster = with_an_ro_that_joined_while_the_other_was_away().await;

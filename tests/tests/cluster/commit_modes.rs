@@ -1,4 +1,5 @@
-//! What a write waits for: the RW's disk, and as many ROs as its commit mode asks for. Until then nobody sees it (W8).
+//! A write commits once the RW has flushed it and enough ROs have confirmed it for its commit mode. Until
+//! then it is invisible (W8).
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +12,11 @@ use headwater_tests::history::Client;
 
 use crate::support::{seqno, shard};
 
-/// For writes that are to end as unknown.
+/// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(400);
-/// An RO that is not rung for, or does not ring, is noticed a quarter of this later: far beyond what these tests wait.
+/// After a missed doorbell, progress resumes only at the next heartbeat, a quarter of this lease later.
 const LONG_LEASE: (&str, &str) = ("lease", "60s");
-/// Less than that quarter, and ample for a write.
+/// Shorter than that heartbeat interval, so that a missed doorbell fails the test, but ample for a write.
 const PROMPT: Duration = Duration::from_secs(12);
 
 async fn write(client: &Client, name: &str, n: u64) -> Result<Lsn, ClientError> {
@@ -29,7 +30,8 @@ async fn write(client: &Client, name: &str, n: u64) -> Result<Lsn, ClientError> 
     }
 }
 
-/// The write ends as unknown, and says what it waits for; unless that word comes too late on a busy machine.
+/// Asserts that the write's outcome is unknown, and that the error contains `what`. On a busy machine, the
+/// client may time out before that error arrives.
 async fn unknown(client: &Client, name: &str, n: u64, what: &str) {
     let error = write(client, name, n).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
@@ -39,7 +41,7 @@ async fn unknown(client: &Client, name: &str, n: u64, what: &str) {
     }
 }
 
-/// What the node itself shows.
+/// The head's seqno, read directly from this node.
 async fn head(node: &Node, name: &str, consistency: Consistency) -> Option<u64> {
     let head = node.connect().await.head(&shard(name), consistency, PATIENCE).await.unwrap();
     head.entry.map(|entry| entry.seqno.get())
@@ -95,7 +97,7 @@ async fn applied_1_over_tcp() {
     an_ro_shows_a_write_as_soon_as_it_is_answered("tcp").await;
 }
 
-/// One of two ROs is stopped: what has to wait for it is seen on no node, and on all once it goes on.
+/// While one of two required ROs is paused, no node serves the write. Once it resumes, all do.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_waits_for_a_paused_ro_is_invisible() {
     let cluster = Cluster::start(&[LONG_LEASE, ("commit", "received 2")], &["shm", "shm"]).await;
@@ -105,7 +107,7 @@ async fn a_write_that_waits_for_a_paused_ro_is_invisible() {
     until_head(&cluster.ros[1], "a", 0).await;
     cluster.ros[0].pause();
     unknown(&client, "a", 1, "2 ROs").await;
-    // A weaker write waits behind it, and so does what rests on either (W4).
+    // A write with a weaker commit mode queues behind it, and so does a mismatch that depends on either (W4).
     unknown(&client.with_commit(CommitMode::Local), "a", 2, "flushed").await;
     let rw = cluster.rw.connect().await;
     let resting = rw.compare_and_set(&shard("a"), Some(seqno(0)), Bytes::new(), SHORT).await.unwrap_err();
@@ -146,7 +148,7 @@ async fn waiting_writes_commit_when_an_ro_returns() {
         cluster.rw.until("the RO is gone", |status| status.replicas.is_empty()).await;
         unknown(&client, "a", 2 * round + 1, "one RO").await;
         assert_eq!(head(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round));
-        // This one is still waited for when the RO comes.
+        // This write is still waiting when the RO returns.
         let waiting = tokio::spawn({
             let long = long.clone();
             async move { write(&long, "a", 2 * round + 2).await }
@@ -184,11 +186,11 @@ async fn the_rw_can_be_configured_to_reject_writes_with_too_few_ros() {
     assert!(matches!(write(&client, "a", 2).await, Err(ClientError::Refused(Error::TooFewReplicas { .. }))));
 }
 
-/// A client that asks for what cannot be had holds up the others until its deadline, and no longer.
+/// A write whose commit mode cannot be met blocks later writes, but only until its deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    // It keeps nothing on disk.
+    // This RO has no data directory, so it cannot satisfy `flushed 1`.
     let rw = cluster.rw.address().to_owned();
     let mut ro = cluster.ro("ro", &rw, "shm");
     ro.set("data-dir", "none").start().await;
@@ -203,12 +205,12 @@ async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
     });
     cluster.rw.until("it is in the log", |s| s.positions.appended > before).await;
     write(&long, "weak", 0).await.unwrap();
-    // The node is told a little less than the client's deadline.
+    // The deadline that the node receives is slightly shorter than the client's.
     assert!(began.elapsed() >= SHORT * 3 / 4, "it waited for the other");
     strong.await.unwrap();
     assert_eq!(head(&cluster.rw, "strong", Consistency::Strong).await, Some(0));
     assert_eq!(head(&cluster.ros[0], "strong", Consistency::Strong).await, Some(0));
-    // Whoever connected for it is gone; it is seen to all the same.
+    // The fallback also happens if the client has disconnected.
     let before = cluster.rw.status().await.positions.appended;
     let gone = cluster.rw.client(SHORT).await.with_commit(CommitMode::Received(2));
     let write = tokio::spawn(async move { gone.compare_and_set(&shard("gone"), None, Bytes::new()).await });
@@ -217,7 +219,7 @@ async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
     until_head(&cluster.rw, "gone", 0).await;
 }
 
-/// Under load, with an RO that is stopped again and again: no node ever shows more than the RO has received.
+/// Under load, with ROs that are paused in turn, no node serves more than both ROs have received.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_node_serves_a_write_before_its_commit_quorum_has_it() {
     let cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
@@ -235,7 +237,7 @@ async fn no_node_serves_a_write_before_its_commit_quorum_has_it() {
     for round in 0..6 {
         let paused = round % 2;
         for _ in 0..20 {
-            // The RW first: what it shows now, the ROs have had.
+            // Sample the RW first: the ROs must already have received whatever is visible there.
             let visible = rw.status(PATIENCE).await.unwrap().positions.visible;
             for ro in &ros {
                 let received = ro.status(PATIENCE).await.unwrap().positions.received;
@@ -244,7 +246,7 @@ async fn no_node_serves_a_write_before_its_commit_quorum_has_it() {
         }
         cluster.ros[paused].pause();
         cluster.rw.until("writes wait", |s| s.positions.flushed > s.positions.visible).await;
-        // The other shows no more either, though it has all of it.
+        // The running RO applies nothing past the commit LSN, although it has received more.
         let applied = ros[1 - paused].status(PATIENCE).await.unwrap().positions.applied;
         cluster.rw.until("it shows what the other shows", |s| s.positions.visible >= applied).await;
         cluster.ros[paused].resume();
@@ -254,7 +256,7 @@ async fn no_node_serves_a_write_before_its_commit_quorum_has_it() {
     assert!(counts.committed > 120 && counts.strong_reads > 50, "{counts:?}");
 }
 
-/// What the ROs that it waits for do not come for does not keep the RW from stopping; the next start finds it in the log.
+/// Uncommitted writes do not block a shutdown, and are still in the log after the restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_stops_though_writes_wait_for_ros() {
     let mut cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
@@ -267,7 +269,7 @@ async fn an_rw_stops_though_writes_wait_for_ros() {
     assert!(log.contains("uncommitted writes still wait for ROs"));
     assert!(!log.contains("RO did not catch up"), "it waited for what the RO may not apply");
     cluster.rw.start().await;
-    // Nobody has seen it yet, and nobody does before both have it.
+    // The write stays invisible until both ROs have it.
     let unseen = cluster.rw.connect().await.head(&shard("a"), Consistency::Eventual, PATIENCE).await;
     assert!(matches!(unseen, Err(ClientError::Refused(Error::ReplicaBehind { .. }))), "{unseen:?}");
     cluster.ros[1].start().await;
@@ -278,7 +280,7 @@ async fn an_rw_stops_though_writes_wait_for_ros() {
     eventually("it is shown once both have it", shown).await;
 }
 
-/// `flushed 1`: an RO's own disk has it, in parallel with the RW's.
+/// `flushed 1`: the RO flushes the write in parallel with the RW.
 #[tokio::test(flavor = "multi_thread")]
 async fn flushed_is_acknowledged_once_an_ro_has_the_write_on_disk() {
     for transport in ["shm", "tcp"] {

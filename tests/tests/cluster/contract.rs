@@ -1,4 +1,4 @@
-//! Every operation of the contract, on every node, by every consistency; and every refusal.
+//! Every operation of the contract, on every node and at every consistency level, and every error.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, ClientError>) -> Error {
     }
 }
 
-/// A client that is told of one node, and is to find the others by it.
-async fn client_told_of(node: &Node, deadline: Duration) -> Client {
+/// A client with one seed address, from which it must discover the other nodes.
+async fn client_with_seed(node: &Node, deadline: Duration) -> Client {
     let options = Options { nodes: vec![node.address().into()], deadline, ..Options::default() };
     node.history().client(connect(options).await, "the cluster")
 }
@@ -67,7 +67,7 @@ async fn every_node_serves_every_read_at_every_consistency_level() {
         assert!(written > lsn);
         lsn = written;
     }
-    // A first strong read on each, so that the weaker ones have all of it too.
+    // A strong read on each node first, so that the weaker reads see all writes too.
     for node in &nodes {
         node.head(&s, Consistency::Strong, PATIENCE).await.unwrap();
         let consistencies = [
@@ -148,7 +148,7 @@ async fn a_mismatch_is_not_an_error_and_truncates_keep_the_head() {
         let scan = node.scan(&s, Seqno::ZERO, 10, Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(scan.entries, [Entry { seqno: seqno(5), data: data(5) }], "on {}", node.address());
     }
-    // Cut down to its head, it is still no shard that was never written.
+    // A shard that is truncated to its head still exists.
     assert_eq!(head_of(cas(None).await), Some(seqno(5)));
     let begin = rw.begin(&s, seqno(7), data(7), PATIENCE).await;
     assert_eq!(refusal(begin), Error::NotEmpty { head: seqno(5) });
@@ -246,7 +246,7 @@ async fn an_ro_rejects_writes_and_names_the_rw() {
         assert_eq!(refusal(ro.truncate(&s, seqno(0), PATIENCE).await), refused);
     }
     // A client that knows only an RO finds the RW by that.
-    let client = client_told_of(&cluster.ros[0], PATIENCE).await;
+    let client = client_with_seed(&cluster.ros[0], PATIENCE).await;
     assert_eq!(client.append(&s, data(0)).await.unwrap().0, Seqno::ZERO);
     let roles = async || {
         let nodes = client.status().await.into_iter();
@@ -275,7 +275,7 @@ async fn a_watch_delivers_every_entry_in_order_or_reports_the_truncation() {
             assert_eq!(watch.next().await.unwrap().unwrap(), Entry { seqno: seqno(n), data: data(n) });
         }
     }
-    // What was given out already may go.
+    // Truncating entries that were already delivered does not affect the watches.
     rw.truncate(&s, seqno(150), PATIENCE).await.unwrap();
     write(rw, &s, 200).await;
     for (watch, node) in watches.iter_mut().zip(&nodes) {
@@ -290,11 +290,11 @@ async fn a_watch_delivers_every_entry_in_order_or_reports_the_truncation() {
     }
 }
 
-/// A client's watch outlives the node that it is on.
+/// A client's watch moves to another node when its node dies.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_continues_without_gaps_when_its_ro_dies() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
-    let client = client_told_of(&cluster.rw, PATIENCE).await;
+    let client = client_with_seed(&cluster.rw, PATIENCE).await;
     let s = shard("s");
     let mut watch = client.watch(&s, Seqno::ZERO).await.unwrap();
     let mut next = 0;
@@ -313,16 +313,16 @@ async fn a_watch_continues_without_gaps_when_its_ro_dies() {
     }
 }
 
-/// A node that has no RW any more, and will not have one soon, is no place to wait for entries.
+/// A detached RO receives no new entries, so the watch must move to another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_leaves_a_detached_ro() {
     let cluster = Cluster::start(&[], &["shm"]).await;
-    let client = client_told_of(&cluster.rw, PATIENCE).await;
+    let client = client_with_seed(&cluster.rw, PATIENCE).await;
     let s = shard("s");
     client.append(&s, data(0)).await.unwrap();
     let mut watch = client.watch(&s, Seqno::ZERO).await.unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap().seqno, seqno(0));
-    // Somebody began a promotion, and went away.
+    // An abandoned promotion leaves a promise, which keeps the RO detached.
     let ro = headwater_client::Connection::open(cluster.ros[0].address(), PATIENCE).await.unwrap();
     let pledge = Pledge { epoch: Epoch::new(100), ..Pledge::default() };
     ro.order(&Order::Pledge(pledge), PATIENCE).await.unwrap();
@@ -331,12 +331,12 @@ async fn a_watch_leaves_a_detached_ro() {
     assert_eq!(next.unwrap().unwrap().seqno, seqno(1));
 }
 
-/// Who was told of one node knows the others from it, and still does when for a moment nobody answered.
+/// The client discovers the RO through its one seed address, and remembers it while both nodes are down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_remembers_discovered_nodes_through_an_outage() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
-    // So that it is soon told that nobody answers.
-    let client = client_told_of(&cluster.rw, Duration::from_secs(1)).await;
+    // A short deadline, so that the read during the outage fails quickly.
+    let client = client_with_seed(&cluster.rw, Duration::from_secs(1)).await;
     let s = shard("s");
     write(&cluster.rw.connect().await, &s, 0).await;
     let read = async || client.head(&s, Consistency::Eventual).await;
@@ -347,7 +347,6 @@ async fn a_client_remembers_discovered_nodes_through_an_outage() {
     until_resumed(read).await;
 }
 
-/// What a status tells is what there is.
 #[tokio::test(flavor = "multi_thread")]
 async fn reported_positions_and_counts_match_the_state() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;

@@ -1,5 +1,7 @@
-//! A data directory that is gone, and its small files, each cut, changed or gone: a node says which, or does without. (Segments and checkpoints:
-//! `disk.rs`, `histories.rs`, `checkpoints.rs`.)
+//! A lost data directory, and metadata files that are truncated, corrupt or missing. The node reports the
+//! file or recovers without it.
+//!
+//! `disk.rs`, `histories.rs` and `checkpoints.rs` cover segments and checkpoints.
 
 use std::fs;
 
@@ -10,7 +12,7 @@ use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::promotion::{self, promote};
 use headwater_wal::DataDir;
 
-/// The files beside the log.
+/// The metadata files in a data directory.
 const SMALL_FILES: [&str; 4] = ["node", "state-a", "state-b", "lock"];
 
 fn shard() -> ShardName {
@@ -22,8 +24,8 @@ async fn assert_head(node: &Node, data: &str) {
     assert_eq!(head.entry.unwrap().data, data, "{}", node.name());
 }
 
-/// Two nodes, of which the first has lost its disk, and has joined the other one anew. That one's log does not go back to the beginning any more,
-/// so it was given a checkpoint.
+/// Two nodes. The first has lost its disk and rejoined the second. It was seeded from a checkpoint, because
+/// the second had deleted its first segment.
 async fn with_a_new_disk() -> Cluster {
     let often = [("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "64KiB")];
     let mut cluster = Cluster::start_of_equals(&often, &["shm"]).await;
@@ -51,15 +53,15 @@ async fn hand_over(cluster: &Cluster, to: &str) {
     cluster.client().await.append(&shard(), to.to_owned().into()).await.unwrap();
 }
 
-/// It does not take itself for another RW, as whom the others knew it at its address. And who begins with the checkpoint that its own log begins
-/// with can follow it.
+/// The node must not mistake its own former identity, which had the same address, for another RW. And an RO
+/// that is seeded from the checkpoint that this node was seeded from can follow it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_can_become_the_rw_again() {
     let mut cluster = with_a_new_disk().await;
     hand_over(&cluster, "rw").await;
     let epoch = cluster.rw.status().await.epoch;
     cluster.add_ro("tcp").await;
-    // As often as it looks after the others.
+    // Meanwhile the RW's membership reconciler has time to contact the members.
     cluster.ros[0].kill();
     cluster.ros[0].start().await;
     for node in cluster.nodes() {
@@ -69,7 +71,8 @@ async fn a_node_that_lost_its_disk_can_become_the_rw_again() {
     assert!(!cluster.rw.log().contains("stepping down"));
 }
 
-/// As it does if it ends after its history has parted from the RW's, and before it has anything of that one's log.
+/// A node is in this state if it crashes after quarantining a diverged log, and before it receives any of the
+/// RW's.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_quarantined_log_does_not_bootstrap() {
     let mut cluster = Cluster::start_of_equals(&[], &["shm"]).await;

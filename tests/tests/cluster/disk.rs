@@ -1,4 +1,4 @@
-//! Disks that are full, taken, forbidden, someone else's, or damaged.
+//! Data directories that are full, in use, read-only, corrupt or of another cluster.
 
 mod btrfs;
 mod direct_io;
@@ -39,20 +39,21 @@ pub(crate) fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
     Some((disk, ballast))
 }
 
-/// Writes until the disk is full; gives the head.
+/// Writes until the disk is full, and returns the head.
 async fn fill(rw: &Connection, mut head: Option<Seqno>) -> Seqno {
     loop {
         match append(rw, head).await {
             Ok(Cas::Committed(seqno, _)) => head = Some(seqno),
             Err(ClientError::Refused(Error::DiskFull)) => return head.expect("there was room for one"),
-            // The next segment is being made.
+            // The next segment is still being created.
             Err(ClientError::Refused(Error::Overloaded(_))) => {}
             other => panic!("{other:?}"),
         }
     }
 }
 
-/// W5: refused before it is in the log, by an error that says why; reads go on; it heals by itself.
+/// W5: the RW rejects a write before it enters the log, and names the cause. Reads continue, and writes
+/// resume automatically once there is space.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_with_a_full_disk_rejects_writes_serves_reads_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
@@ -67,7 +68,7 @@ async fn an_rw_with_a_full_disk_rejects_writes_serves_reads_and_recovers() {
         let seen = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(seen.entry.unwrap().seqno, head, "on {}", node.address());
     }
-    // Nothing was taken that cannot be kept, and what was taken is kept, also by a start on the full disk.
+    // A restart on the full disk recovers exactly the accepted writes.
     cluster.rw.kill();
     cluster.rw.start().await;
     cluster.all_attached().await;
@@ -121,7 +122,7 @@ async fn an_rw_with_a_full_disk_switches_over_without_loss() {
     drop(cluster);
 }
 
-/// W4: what an RO says that it has is on its disk, also where that was full when its link ended.
+/// W4: the position that an RO reports is on its disk, even if the disk was full when its link closed.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_with_a_full_disk_resumes_without_a_hole_in_its_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -146,7 +147,7 @@ async fn an_ro_with_a_full_disk_resumes_without_a_hole_in_its_log() {
     };
     eventually("the RO's disk is full", fill).await;
     shown(&cluster.ros[0], ProblemKind::DiskFull).await;
-    // It has this in memory only when the link ends.
+    // When the link closes, the RO has these writes only in memory.
     for _ in 0..20 {
         write().await;
     }
@@ -169,7 +170,7 @@ async fn an_ro_with_a_full_disk_resumes_without_a_hole_in_its_log() {
     drop(cluster);
 }
 
-/// Starts a node that cannot start, and gives what it says.
+/// Starts a node that must fail, and returns its log.
 async fn fails_to_start(node: &mut Node) -> String {
     node.spawn();
     let status = node.exited().await;
@@ -220,7 +221,7 @@ async fn a_log_of_another_cluster_is_not_touched() {
     let rw = &mut cluster.rw;
     let said = fails_to_start(rw.set("cluster", "south")).await;
     assert!(said.contains("belongs to the cluster 'north', not 'south'"), "{said}");
-    // How large segments are is said when a log is begun.
+    // The segment size is fixed when the log is created, so a different setting does no harm.
     rw.set("cluster", "north").set("segment-bytes", "128KiB").start().await;
     let head = rw.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
     assert!(head.entry.is_some());
@@ -237,7 +238,8 @@ fn segments(data_dir: &Path) -> Vec<PathBuf> {
     segments
 }
 
-/// A byte that had been durable is not what it was: the log is not opened, for to start would lose acknowledged writes.
+/// Corruption of flushed data prevents the start, because truncating the log there would lose acknowledged
+/// writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_in_the_middle_of_the_log_is_reported_and_prevents_startup() {
     let mut cluster = Cluster::start(&[], &[]).await;
@@ -261,7 +263,7 @@ async fn corruption_in_the_middle_of_the_log_is_reported_and_prevents_startup() 
     let said = fails_to_start(&mut cluster.rw).await;
     assert!(said.contains("the log is corrupt at LSN"), "{said}");
     assert!(said.contains(damaged.to_str().unwrap()) && said.contains("(byte "), "{said}");
-    // It did not mend it by cutting: put right, the log is whole.
+    // The failed start has not truncated the log: with the byte restored, all entries are there.
     file.write_all_at(&byte, middle).unwrap();
     cluster.rw.start().await;
     let seen = cluster.rw.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();

@@ -1,4 +1,4 @@
-//! A node is killed under load, again and again: what was acknowledged stays, and nobody ever saw what did not.
+//! Repeated crashes under load lose no write that was acknowledged or read.
 
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE};
@@ -8,7 +8,7 @@ use crate::support::assert_equal;
 
 const ROUNDS: u64 = 10;
 
-/// Everything that `theirs` holds is the same in `ours`, or was truncated there since.
+/// Asserts that each entry of `theirs` is identical in `ours`, or was truncated there since.
 fn assert_part_of(theirs: &Snapshot, ours: &Snapshot) {
     for (shard, entries) in theirs {
         let after = ours.get(shard).unwrap_or_else(|| panic!("{shard} was seen, and is lost"));
@@ -37,7 +37,7 @@ async fn repeated_rw_crashes_lose_no_acknowledged_or_observed_write() {
         load.work(40, 20).await;
         assert_eq!(cluster.rw.status().await.epoch, Epoch::new(round));
         cluster.rw.kill();
-        // With the RW gone: what an RO shows now, it will have shown for good.
+        // Whatever an RO serves while the RW is down must survive the RW's restart.
         let mut seen = Vec::new();
         for ro in &cluster.ros {
             seen.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
@@ -56,7 +56,7 @@ async fn repeated_rw_crashes_lose_no_acknowledged_or_observed_write() {
     assert_equal(&cluster).await;
 }
 
-/// Both sides go at once: what the RO received ahead of the flush is nowhere afterwards (S3, E2).
+/// S3, E2: records that the RO received but the RW never flushed are gone from both nodes afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rw_and_an_ro_converge_after_crashing_together() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
@@ -77,7 +77,7 @@ async fn the_rw_and_an_ro_converge_after_crashing_together() {
     assert_equal(&cluster).await;
 }
 
-/// An idle cluster's RW is killed: a start with nothing to recover is a start like any other.
+/// A restart starts a new epoch even if the cluster was idle and there is nothing to recover.
 #[tokio::test(flavor = "multi_thread")]
 async fn restarts_raise_the_epoch_and_never_reuse_an_lsn() {
     let mut cluster = Cluster::start(&[("lease", "20ms")], &["shm"]).await;

@@ -1,5 +1,5 @@
-//! Nodes that stand still, die and are cut off: nobody waits for them, they come back by themselves, and meanwhile they say
-//! rather than guess.
+//! Paused, killed and partitioned nodes. They block no other node, and rejoin automatically. Meanwhile they
+//! reject reads that could be stale.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use headwater_tests::proxy::{Mode, Proxy};
 use headwater_tests::snapshot::snapshot;
 use tokio::task::JoinSet;
 
-/// For reads that wait in vain.
+/// The deadline of a read that must time out.
 const SOON: Duration = Duration::from_millis(500);
 
 fn shard() -> ShardName {
@@ -38,7 +38,8 @@ async fn assert_equal(one: &Node, other: &Node) {
     assert!(ours == theirs, "{} and {} differ", one.address(), other.address());
 }
 
-/// S4, S5: the RW waits for nobody; who is more than a ring behind is fed from segments.
+/// S4, S5: the RW does not wait for a paused RO. An RO that lags by more than a ring buffer catches up from
+/// the segments.
 async fn a_paused_ro_catches_up(transport: &str) {
     // So that the link outlives the pause.
     let cluster = Cluster::start(&[("lease", "10s"), ("ring-bytes", "64KiB")], &[transport]).await;
@@ -48,7 +49,7 @@ async fn a_paused_ro_catches_up(transport: &str) {
     load.reader(ro).await;
     load.writes(10).await;
     ro.pause();
-    // Several rings' worth, each byte of it acknowledged while the RO takes none.
+    // The RW acknowledges several ring buffers of writes while the RO consumes none.
     load.writes(60).await;
     let meanwhile = cluster.rw.status().await;
     let (epoch, replica) = (meanwhile.epoch, &meanwhile.replicas[0]);
@@ -105,7 +106,7 @@ async fn a_killed_ro_restarts_and_converges() {
     cluster.rw.until("it has forgotten the dead ones", |status| status.replicas.len() == 2).await;
 }
 
-/// Cut off, an RO says so, reads weakly on, and comes back by itself with all that it missed.
+/// A partitioned RO reports that it is detached, and keeps serving eventual reads. Afterwards it catches up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_ro_reattaches_automatically() {
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&[]).await;
@@ -132,10 +133,10 @@ async fn a_partitioned_ro_reattaches_automatically() {
     assert_equal(&cluster.rw, ro).await;
 }
 
-/// E3, R6: an RO cannot tell an RW that stands still from one that another has replaced.
+/// E3, R6: an RO cannot distinguish a paused RW from a superseded one.
 #[tokio::test(flavor = "multi_thread")]
 async fn strong_reads_fail_once_the_lease_of_a_paused_rw_expires() {
-    // The link outlives the pause: only the lease stands between a reader and a timestamp that nobody renews.
+    // The link outlives the pause, so only the lease keeps a read from using an outdated timestamp.
     let cluster = Cluster::start(&[("lease", "1s")], &["shm", "tcp"]).await;
     let rw = cluster.rw.connect().await;
     let head = append(&rw, None, 100).await;
@@ -158,7 +159,8 @@ async fn strong_reads_fail_once_the_lease_of_a_paused_rw_expires() {
     }
 }
 
-/// E5: with the RW gone, every RO tells where it stands, serves what it may, and points writers to where the RW was.
+/// E5: while the RW is down, each RO reports its position, serves weak reads, and refers writers to the last
+/// known RW.
 #[tokio::test(flavor = "multi_thread")]
 async fn ros_serve_weak_reads_while_the_rw_is_down() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
@@ -195,7 +197,7 @@ async fn ros_serve_weak_reads_while_the_rw_is_down() {
     }
 }
 
-/// An RO that never met an RW has no right to say that a shard is empty.
+/// An RO that has never attached must not report a shard as empty.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_serves_no_strong_read_before_its_first_attach() {
     let mut cluster = Cluster::start(&[], &[]).await;
@@ -211,8 +213,8 @@ async fn an_ro_serves_no_strong_read_before_its_first_attach() {
     assert_eq!(strong_head(&ro.connect().await, PATIENCE).await.unwrap(), Some(head));
 }
 
-/// E3: the RO's link is a black hole and it still believes; the RW dies, and the next one takes writes. No strong read on the
-/// RO may miss one of them.
+/// E3: the RO's link drops all traffic while its epoch lease is still valid. The RW restarts and accepts
+/// writes. No strong read on the RO may miss one of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_unaware_of_an_rw_restart_serves_no_stale_read() {
     let mut cluster = Cluster::start(&[("lease", "200ms")], &[]).await;
@@ -229,7 +231,7 @@ async fn an_ro_unaware_of_an_rw_restart_serves_no_stale_read() {
     }
     for round in 0..6 {
         load.work(20, 20).await;
-        // In half of the rounds it still gets timestamps and hears no log; in the others it gets nothing.
+        // In even rounds, the RO still gets timestamps but no log. In odd rounds, it gets nothing.
         let mode = if round % 2 == 0 { Mode::HeldFromUpstream(proxy.accepted() - 2) } else { Mode::Held };
         proxy.set(mode);
         cluster.rw.kill();
@@ -245,9 +247,9 @@ async fn an_ro_unaware_of_an_rw_restart_serves_no_stale_read() {
     }
 }
 
-/// E3, R6: an RO sleeps through the RW's end. When it wakes, the old timestamps are still in its reach, and whether it
-/// looks at them before it notices is a matter of luck: so by then its lease must have run out, and the next RW must have
-/// waited for that before it took a write.
+/// E3, R6: an RO is paused while the RW restarts. When it resumes, it may read the previous epoch's
+/// timestamps before it notices the restart. So the new RW must accept no write until the RO's epoch lease
+/// has expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_paused_through_an_rw_restart_serves_no_stale_read() {
     let mut cluster = Cluster::start(&[("lease", "300ms")], &["shm", "tcp"]).await;
@@ -264,7 +266,7 @@ async fn an_ro_paused_through_an_rw_restart_serves_no_stale_read() {
         cluster.rw.kill();
         cluster.rw.start().await;
         head = append(&cluster.rw.connect().await, Some(head), 100).await;
-        // Asked while it sleeps, so that the first thing it does is to answer.
+        // Send the reads during the pause, so that the RO handles them as soon as it resumes.
         let mut reads = JoinSet::new();
         for connection in connections {
             reads.spawn(async move { strong_head(&connection, PATIENCE).await });
@@ -277,9 +279,9 @@ async fn an_ro_paused_through_an_rw_restart_serves_no_stale_read() {
     }
 }
 
-/// E3: the RW stands still, and another takes its place with a copy of its log. The ROs of the first cannot know, and still
-/// have their right, for as long as the first was told to give it: before they have lost it the second takes no write, and shows nothing either,
-/// as what it recovered may be news to them.
+/// E3: the RW is paused, and a second one starts from a copy of its log. The ROs cannot know that, and keep
+/// their epoch leases for the duration that the first RW granted. Until those expire, the second must accept
+/// no write. It must serve no read either, because it may have recovered writes that the ROs lack.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_rw_waits_for_the_leases_of_the_previous_rw() {
     let cluster = Cluster::start(&[("lease", "2s")], &["shm", "tcp"]).await;
@@ -311,7 +313,7 @@ async fn a_replacement_rw_waits_for_the_leases_of_the_previous_rw() {
     let newest = append(&second.connect().await, Some(head), 100).await;
     for ro in &cluster.ros {
         let connection = ro.connect().await;
-        // Refused until it has turned to the second.
+        // The RO rejects the read until it has attached to the second RW.
         let newest = async || {
             let shown = strong_head(&connection, PATIENCE).await.ok()?;
             assert_eq!(shown, Some(newest));
@@ -321,8 +323,8 @@ async fn a_replacement_rw_waits_for_the_leases_of_the_previous_rw() {
     }
 }
 
-/// R5: what a restarted RW has read back counts as much as what it wrote itself, and an RO that is still fetching it has
-/// nothing to say.
+/// R5: the timestamps of a restarted RW also cover the records that it recovered. An RO that is still
+/// fetching those must serve no strong read.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_of_a_restarted_rw_serves_the_complete_log_or_waits() {
     let mut cluster = Cluster::start(&[("ring-bytes", "64KiB")], &[]).await;
@@ -336,7 +338,7 @@ async fn an_ro_of_a_restarted_rw_serves_the_complete_log_or_waits() {
     for transport in ["shm", "tcp"] {
         let mut ro = cluster.ro(transport, cluster.rw.address(), transport);
         ro.start().await;
-        // Answered as soon as it has the right to, and no sooner than it has the log.
+        // The read waits until the RO has both an epoch lease and the whole log.
         assert_eq!(strong_head(&ro.connect().await, PATIENCE).await.unwrap(), head, "on {transport}");
     }
 }

@@ -17,13 +17,13 @@ use serde_json::Value;
 
 use crate::support::assert_equal;
 
-/// What a node ends with whose disk has failed it.
+/// The exit code of a node after a disk failure.
 const EXIT_DISK_FAILED: Option<i32> = Some(74);
-/// For what is to end as unknown.
+/// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(800);
 const DAY: i64 = 24 * 60 * 60;
 
-/// Starts every node again, each on a host of its own.
+/// Restarts every node with its own fault injector.
 async fn on_faulty_hosts(cluster: &mut Cluster) -> Vec<FaultyHost> {
     let mut hosts = Vec::new();
     for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
@@ -35,8 +35,8 @@ async fn on_faulty_hosts(cluster: &mut Cluster) -> Vec<FaultyHost> {
     hosts
 }
 
-/// The next flush would succeed, and would say nothing about what the first one lost: so there is none. Nor is what waited for the first shown
-/// to anybody.
+/// A second `fsync` could succeed although the first has lost data, so the node exits instead of retrying. No
+/// node serves the writes that waited for the failed one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
@@ -64,7 +64,7 @@ async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
 
     // A write in the same batch as the epoch's first record would need no `fdatasync`.
     cluster.all_persisted().await;
-    // An RO's disk is the RO's business.
+    // A disk failure on an RO stops only that RO.
     hosts[1].fail_one_flush();
     let client = cluster.rw.client(PATIENCE).await;
     client.append(&shard, Bytes::from("flushed by the RW")).await.unwrap();
@@ -75,7 +75,8 @@ async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     assert_equal(&cluster).await;
 }
 
-/// So what was acknowledged is where its commit mode says, also where the host's memory is lost with the process, which no test can do to it.
+/// This shows that an acknowledged write is on the disks that its commit mode requires, and so would survive
+/// a host crash.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_waits_for_a_hung_disk_is_neither_acknowledged_nor_visible() {
     let mut cluster = Cluster::start(&[("commit", "flushed 1")], &["shm"]).await;
@@ -100,7 +101,8 @@ async fn a_commit_that_waits_for_a_hung_disk_is_neither_acknowledged_nor_visible
     }
 }
 
-/// Who writes alone flushes it himself where the disk was quick so far; what he has asked before is answered first.
+/// If the disk has been fast, a lone writer's session flushes inline. It must first send the responses to
+/// earlier requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_does_not_wait_for_the_flush_of_a_later_write() {
     let mut cluster = Cluster::start(&[], &[]).await;
@@ -145,13 +147,14 @@ fn times(node: &Node) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// Only records and log lines carry the time of day. Record times follow its jumps, and otherwise never fall.
+/// Only records and log lines use the wall clock. Record times follow its jumps, and otherwise never
+/// decrease.
 #[tokio::test(flavor = "multi_thread")]
 async fn wall_clock_jumps_are_tolerated() {
-    // So long that only a clock that jumped could end a link.
+    // The lease is long enough that only a clock jump could make a link time out.
     let mut cluster = Cluster::start(&[("lease", "1s")], &["shm", "tcp"]).await;
     let hosts = on_faulty_hosts(&mut cluster).await;
-    // Its epoch begins a day ahead of the first record.
+    // The RW's new epoch starts a day ahead of the first record.
     hosts[0].set_clock_off_by(DAY);
     cluster.crash_rw().await;
     hosts[0].set_clock_off_by(0);
@@ -164,7 +167,7 @@ async fn wall_clock_jumps_are_tolerated() {
     for node in cluster.nodes() {
         load.reader(node).await;
     }
-    // The last but one is before 1970.
+    // The third offset gives a date before 1970.
     for off_by in [-DAY, 400 * DAY, -100 * 365 * DAY, 0] {
         for host in &hosts {
             host.set_clock_off_by(off_by);
@@ -184,7 +187,7 @@ async fn wall_clock_jumps_are_tolerated() {
     let jumped = of_epoch(epoch.get()).max().unwrap() - of_epoch(epoch.get()).min().unwrap();
     assert!(jumped > 300 * 1000 * DAY as u64, "the log has seen the jumps: {jumped} ms");
 
-    // A lease does not last longer where the time is set back.
+    // Setting the wall clock back does not extend a lease.
     cluster.rw.pause();
     for (ro, host) in cluster.ros.iter().zip(&hosts[1..]) {
         host.set_clock_off_by(-DAY);

@@ -1,5 +1,5 @@
-//! An RW's right to reign, by its ROs: where writes wait for ROs, an RW that they have left answers nothing that may be stale (E3), and a
-//! promotion asks so many of them that no acknowledged write is lost (E4).
+//! Fencing through the quorum lease, in commit modes that wait for ROs. An RW that has lost its ROs serves
+//! nothing that may be stale (E3), and the promotion quorum ensures that no acknowledged write is lost (E4).
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use headwater_tests::promotion::{assert_not_promoted, promote};
 
 use crate::support::{load, seqno};
 
-/// For reads of ROs that wait in vain, and for writes that are to end as unknown.
+/// The deadline of a read or write that must time out.
 const SHORT: Duration = Duration::from_millis(800);
 
 fn shard() -> ShardName {
@@ -29,7 +29,7 @@ async fn head(
     Ok(head.entry.map(|entry| entry.seqno.get()))
 }
 
-/// The node itself reads that strongly, as soon as it may.
+/// Asserts that a strong read returns seqno `n` as the head. It retries until the node can serve it.
 async fn assert_head(node: &Node, n: u64) {
     let head = node.client(PATIENCE).await.head(&shard(), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.map(|entry| entry.seqno), Some(seqno(n)), "{}", node.name());
@@ -47,8 +47,8 @@ async fn truncate(node: &Connection, cut: u64) -> Result<Truncated, ClientError>
     node.truncate(&shard(), seqno(cut), PATIENCE).await
 }
 
-/// The RW is stopped, another is promoted and takes a write. Whatever the one before is asked when it goes on, while nobody has told it, it
-/// answers nothing that is not so any more.
+/// The RW is paused, and another node is promoted and commits a write. When the previous RW resumes, it does
+/// not know of its successor yet, but must return no stale result.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
     let flags = [("commit", "received 2"), ("lease", "300ms")];
@@ -59,16 +59,17 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
     let before = cluster.rw.connect().await;
 
     cluster.rw.pause();
-    // Nobody has to insist: so many pledge themselves that the RW need not be gone.
+    // No `force` is needed: a promotion quorum fences the RW even if it is still alive.
     let promoted = promote(&client, &Promotion::default()).await;
     assert!(promoted.result().fenced && !promoted.result().whole, "{promoted:?}");
     client.append(&shard(), "one".into()).await.unwrap();
     let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
-    // It would tell it.
+    // Otherwise the new RW would notify the previous one.
     next.pause();
     cluster.rw.resume();
 
-    // It may find out from its members meanwhile, and stand down: then it says that, or hangs up.
+    // The previous RW may learn of the promotion from other members and step down. It then returns `Stopping`
+    // or closes the connection.
     let stands_down = |error: &ClientError| {
         matches!(
             error,
@@ -93,7 +94,7 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
         let is_right = matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. }));
         assert!(is_right || rejects_writes(&refused), "{stale}: {refused}");
     }
-    // What it may say.
+    // Reads that tolerate staleness are still allowed.
     for weak in [Consistency::Eventual, Consistency::Bounded(Duration::from_secs(3600))] {
         match head(&before, weak, PATIENCE).await {
             Ok(shown) => assert_eq!(shown, Some(0)),
@@ -110,7 +111,7 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
     }
 }
 
-/// A write that its ROs have not got, and will not take any more, does not keep it from following until the client's deadline.
+/// A write that can no longer commit must not delay the RW's step-down until the client's deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_writes_do_not_block_a_superseded_rw() {
     let flags = [("commit", "received 2")];
@@ -139,8 +140,8 @@ async fn waiting_writes_do_not_block_a_superseded_rw() {
     assert_eq!(write.await.unwrap().unwrap_err().kind(), ErrorKind::Indeterminate);
 }
 
-/// What an RW finds in its log when it starts is lost if the cluster goes on without it, unless as many ROs have it as its commits wait for.
-/// Until then no RO shows it either, whatever little it is asked for.
+/// A record that a restarted RW recovers can still be lost in a failover, until a commit quorum has it. Until
+/// then, no RO serves it at any consistency level.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_hides_writes_that_lack_their_commit_quorum() {
     let flags = [("commit", "received 2")];
@@ -162,7 +163,8 @@ async fn an_ro_hides_writes_that_lack_their_commit_quorum() {
     eventually("it is shown once two have it", shown).await;
 }
 
-/// One RO is cut off together with the RW before, and has pledged itself to nothing. That one cannot let it read strongly.
+/// One RO is cut off together with the previous RW, and has made no promise. That RW has no quorum lease, so
+/// it cannot renew the RO's epoch lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_of_a_superseded_rw_serves_no_stale_read() {
     let flags = [("commit", "received 2"), ("lease", "300ms")];
@@ -192,7 +194,7 @@ async fn an_ro_of_a_superseded_rw_serves_no_stale_read() {
     }
 }
 
-/// Under load, stopped and resumed at whatever moment of a promotion: as often as the nodes have turns.
+/// Under load, each round pauses the current RW and resumes it at a different stage of the promotion.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_is_linearizable_whenever_a_superseded_rw_resumes() {
     let flags = [("commit", "received 2")];
@@ -201,7 +203,8 @@ async fn the_history_is_linearizable_whenever_a_superseded_rw_resumes() {
     let all: Vec<_> = cluster.nodes().collect();
     let client = cluster.client().await;
     let mut rw = 0;
-    // Before the others are asked, while they are, and while the next waits; then twice when it has reigned for a while.
+    // The RW resumes before the promises are requested, during those requests, and while its successor waits
+    // for the leases. In the last two rounds, the successor has already served writes.
     for resumed_after_ms in [Some(30), Some(1100), Some(1250), None, None] {
         load.writes(40).await;
         all[rw].pause();
@@ -282,7 +285,7 @@ async fn strong_reads_fail_until_enough_ros_return() {
     }
 }
 
-/// It could not be promoted, and is asked for no pledge: nothing may rest on it.
+/// Such an RO cannot be promoted and makes no promise, so no commit may depend on it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_without_a_log_does_not_count_toward_the_quorum() {
     let mut cluster = Cluster::start(&[("commit", "received 1")], &[]).await;
@@ -301,7 +304,8 @@ async fn an_ro_without_a_log_does_not_count_toward_the_quorum() {
     assert_head(&ro, 0).await;
 }
 
-/// Nobody is promoted: of so many nodes beside the RW so many must pledge themselves, and would, but for this one.
+/// Asserts that a promotion is refused because it needs `needed` promises from the `members` nodes other than
+/// the RW, and lacks only that of `missed`.
 async fn assert_misses(client: &Client, needed: usize, members: usize, missed: &Node) {
     let missed = [format!("{} at {}", missed.name(), missed.address())];
     let is_that = |refused: &PromotionError| match refused {
@@ -313,7 +317,7 @@ async fn assert_misses(client: &Client, needed: usize, members: usize, missed: &
     assert_not_promoted(client, &Promotion::default(), is_that).await;
 }
 
-/// The RW is lost, and with it an RO that alone may have what was acknowledged last.
+/// The RW is lost together with the only RO that has the last acknowledged write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_that_would_lose_an_acknowledged_write_is_refused() {
     let flags = [("commit", "received 1")];
@@ -336,7 +340,7 @@ async fn a_promotion_that_would_lose_an_acknowledged_write_is_refused() {
     assert_misses(&client, 3, 3, &cluster.ros[2]).await;
     assert_eq!(cluster.ros[0].status().await.pledged, Epoch::NONE, "nobody was asked");
 
-    // They know it still after a restart.
+    // The RO still knows the commit mode and the members after a restart.
     cluster.ros[0].kill();
     cluster.ros[0].start().await;
     assert_eq!(cluster.ros[0].status().await.commit, Some(CommitMode::Received(1)));
@@ -353,7 +357,7 @@ async fn a_promotion_that_would_lose_an_acknowledged_write_is_refused() {
     }
 }
 
-/// The same, and somebody insists.
+/// The RW and an RO are lost, so there is no promotion quorum. `force` overrides that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_promotion_uses_any_reachable_node() {
     let flags = [("commit", "received 1")];
@@ -371,14 +375,15 @@ async fn a_forced_promotion_uses_any_reachable_node() {
     client.append(&shard(), "one".into()).await.unwrap();
 }
 
-/// One of three cannot write its pledge down: the other two are let go again, and follow the RW as before when it goes on.
+/// One of three ROs cannot persist its promise. The other two are released from theirs, and follow the RW
+/// again when it resumes.
 #[tokio::test(flavor = "multi_thread")]
 async fn ros_follow_the_rw_again_after_an_aborted_promotion() {
     let flags = [("commit", "received 1")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
     let client = cluster.client().await;
     client.append(&shard(), "zero".into()).await.unwrap();
-    // Where the file is to be written.
+    // A directory in place of the state file makes the write fail.
     let obstacle = cluster.ros[2].data_dir().join("state-a");
     std::fs::remove_file(&obstacle).and_then(|()| std::fs::create_dir(&obstacle)).unwrap();
     cluster.rw.pause();
@@ -408,7 +413,7 @@ fn pledge(epoch: u64, by: u128) -> Pledge {
     Pledge { epoch: Epoch::new(epoch), by }
 }
 
-/// Each order of a try that is given up, in whatever order they come.
+/// The control commands of aborted promotion attempts can arrive in any order.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_is_released_only_by_its_own_attempt_and_is_not_repeated() {
     let mut cluster = Cluster::start_of_equals(&[("commit", "received 1")], &["shm", "tcp"]).await;
@@ -422,19 +427,20 @@ async fn a_promise_is_released_only_by_its_own_attempt_and_is_not_repeated() {
     ro.logged("its epoch is 1, but this node requires 2 or later").await;
     cluster.rw.logged("an RO has promised a later epoch").await;
 
-    // Two tries, of which the first is given up first.
+    // Releasing an earlier attempt leaves a later attempt's promise in place.
     order(ro, Order::Pledge(later)).await.unwrap();
     order(ro, Order::Release(mine)).await.unwrap();
     assert_eq!(pledged().await, later.epoch);
     order(ro, Order::Release(later)).await.unwrap();
     assert_eq!(pledged().await, Epoch::NONE);
     ro.attached().await;
-    // It was held up on its way.
+    // A delayed request of an attempt that was already released is rejected.
     let late = order(ro, Order::Pledge(later)).await.unwrap_err();
     assert!(matches!(late, ClientError::Refused(Error::InvalidArgument(_))), "{late}");
     ro.attached().await;
 
-    // What was pledged before a restart only another try can end: the RW hands over.
+    // A promise from before a restart cannot be released. Only another promotion supersedes it, here a
+    // switchover.
     order(ro, Order::Pledge(pledge(4, 4))).await.unwrap();
     let ro = &mut cluster.ros[0];
     ro.kill();
@@ -447,7 +453,7 @@ async fn a_promise_is_released_only_by_its_own_attempt_and_is_not_repeated() {
     cluster.settled(promoted.epoch).await;
 }
 
-/// A client that knows the RW before only goes on with the next one by itself, for what is refused there.
+/// A client that still uses the previous RW automatically retries a rejected request on the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_a_superseded_rw_moves_to_the_new_rw() {
     let cluster = Cluster::start_of_equals(&[("commit", "received 2")], &["shm", "tcp", "shm"]).await;

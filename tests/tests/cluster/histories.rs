@@ -1,4 +1,5 @@
-//! Nodes whose histories part: each is found out exactly, and mended without anybody's doing (E1, E2).
+//! Nodes whose logs diverge. They find the exact point of divergence, and recover without an operator (E1,
+//! E2).
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -14,7 +15,7 @@ use headwater_tests::proxy::Mode;
 
 use crate::support::{assert_equal, shard};
 
-/// Bytes of a segment file before its first log byte.
+/// The size of a segment file's header.
 const HEADER_BYTES: u64 = 4096;
 
 fn newest_segment(data_dir: &Path) -> PathBuf {
@@ -25,8 +26,8 @@ fn newest_segment(data_dir: &Path) -> PathBuf {
     used.max().unwrap()
 }
 
-/// As a disk does that lied about its flushes, or a node that does not flush: what lies from `lsn` on is gone.
-fn forget_from(node: &Node, lsn: Lsn) {
+/// Erases the log from `lsn` on, like a crash with `fsync` off or with a disk that ignores flushes.
+fn erase_log_from(node: &Node, lsn: Lsn) {
     let segment = newest_segment(&node.data_dir());
     let first: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let at = HEADER_BYTES + (lsn.get() - first);
@@ -41,8 +42,8 @@ fn quarantine(node: &Node, what: &str) -> bool {
     node.data_dir().join(format!("{what}-1")).is_dir()
 }
 
-/// PostgreSQL's hazard of 2010: a standby ahead of a restarted master. What it applied is no part of the master's history, to the record, and
-/// it does not stream on as if nothing were.
+/// The RO has applied a record that the restarted RW has lost, a hazard known from PostgreSQL's streaming
+/// replication. The RO must detect that exact record, and must not just resume streaming.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_ahead_of_a_restarted_rw_is_quarantined_and_rebuilt() {
     // With fsync on, the ROs keep their logs instead: `failover.rs`.
@@ -54,7 +55,7 @@ async fn an_ro_ahead_of_a_restarted_rw_is_quarantined_and_rebuilt() {
         ro.until("it has applied both", |status| status.positions.applied >= Some(lost)).await;
     }
     cluster.rw.kill();
-    forget_from(&cluster.rw, kept);
+    erase_log_from(&cluster.rw, kept);
     cluster.history().waive("the RW's disk forgot an acknowledged write");
     cluster.rw.start().await;
     cluster.rw.client(PATIENCE).await.append(&shard("other"), "three".into()).await.unwrap();
@@ -69,13 +70,13 @@ async fn an_ro_ahead_of_a_restarted_rw_is_quarantined_and_rebuilt() {
     assert_eq!(gone.entry, None);
 }
 
-/// S3: what an RO had received and the RW lost was never applied; it is dropped, and nothing is rebuilt.
+/// S3: the RO never applied the records that the RW lost, so it drops them and needs no rebuild.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     let mut cluster = Cluster::start(&[("commit", "received 2")], &["shm", "tcp"]).await;
     let client = cluster.rw.client(PATIENCE).await;
     let (_, kept) = client.append(&shard("kept"), "one".into()).await.unwrap();
-    // Received by one, so visible to nobody.
+    // Only one of two required ROs receives the write, so it stays invisible.
     cluster.ros[1].pause();
     let waiting = tokio::spawn({
         let client = client.clone();
@@ -84,7 +85,7 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     cluster.ros[0].until("it has received it", |status| status.positions.received > Some(kept)).await;
     let applied = cluster.ros[0].status().await.positions.applied;
     assert!(applied <= Some(kept), "{applied:?}");
-    // Also after the RO starts again from its own disk.
+    // It also stays unapplied after the RO restarts from its own disk.
     let received = cluster.ros[0].status().await.positions.received;
     cluster.rw.on_an_ros_disk(received.unwrap()).await;
     cluster.ros[0].kill();
@@ -93,7 +94,7 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     assert!(status.positions.applied <= Some(kept) && status.positions.received == received, "{status:?}");
     cluster.rw.kill();
     waiting.abort();
-    forget_from(&cluster.rw, kept);
+    erase_log_from(&cluster.rw, kept);
     cluster.ros[1].resume();
     cluster.rw.start().await;
     cluster.all_attached().await;
@@ -105,11 +106,12 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     assert_eq!(gone.entry, None, "it was acknowledged to nobody, and nobody has it");
 }
 
-/// E2, E4: an RO that received what the RW lost has also received what was acknowledged because it did. It keeps that, also for the moment in which the RW
-/// has started again and not shipped it anew: that moment may be the RW's last.
+/// E2, E4: an RO has an acknowledged write that it does not know to be committed, followed by a record that
+/// the RW loses. It must keep the former, because the restarted RW may fail before it can ship that
+/// write again.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_with_records_that_the_rw_lost_keeps_earlier_acknowledged_writes() {
-    // So long that the first RO's link outlives its silence until the other has been heard.
+    // The lease is long enough for the first RO's link to stay open while it is blocked.
     let flags = [("commit", "received 2"), ("lease", "1s")];
     let (mut cluster, network) = Cluster::start_behind_proxy(&flags).await;
     cluster.rw.terminate();
@@ -123,7 +125,8 @@ async fn an_ro_with_records_that_the_rw_lost_keeps_earlier_acknowledged_writes()
     let [ro, other] = &cluster.ros[..] else { panic!("two ROs") };
     ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
 
-    // The other holds up the commit of the first, the disk that of the second; so that the first can be acknowledged and the RO not hear of it.
+    // The paused RO delays the first write's commit, and the hung disk the second's. So the first can be
+    // acknowledged without `ro` receiving its commit LSN.
     other.pause();
     let begun = ro.status().await.positions.received;
     let connection = cluster.rw.connect().await;
@@ -131,7 +134,7 @@ async fn an_ro_with_records_that_the_rw_lost_keeps_earlier_acknowledged_writes()
         let (connection, data) = (connection.clone(), vec![1; bytes].into());
         tokio::spawn(async move { connection.compare_and_set(&shard(name), None, data, PATIENCE).await })
     };
-    // More than passes by the network later.
+    // Larger than the 8,000 bytes that the proxy forwards after the restart.
     let acknowledged = write("acknowledged", 16_000);
     ro.until("it has received the first", |status| status.positions.received > begun).await;
     let first = ro.status().await.positions.received;
@@ -163,8 +166,8 @@ async fn an_ro_with_records_that_the_rw_lost_keeps_earlier_acknowledged_writes()
     assert!(has_it, "{promoted:?} lacks what was acknowledged at {lsn}");
 }
 
-/// E4: with RW and ROs all crashed, and the RW's disk lost, what an RO had received and not been told to be flushed is not lost: it may have been
-/// acknowledged.
+/// E4: all nodes crash, and the RW's disk is lost. The RO must keep the records past its last known commit
+/// LSN, because they may have been acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
     let mut cluster = Cluster::start(&[("commit", "flushed 1")], &["shm"]).await;
@@ -186,7 +189,7 @@ async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
     assert_eq!(&head.entry.unwrap().data[..], b"one");
 }
 
-/// Torn, flipped, missing or another cluster's: an RO with a log that cannot be read begins anew from its RW, and keeps what it had.
+/// An RO whose segment is corrupt, truncated or missing quarantines its log, and resynchronizes from the RW.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_with_corrupt_files_resynchronizes() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -216,7 +219,7 @@ async fn an_ro_with_corrupt_files_resynchronizes() {
     assert!(cluster.ros[0].data_dir().join("damaged-4").is_dir());
 }
 
-/// Who turns flushing off is told so wherever he looks.
+/// The warning appears in both the log and the status.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_warns_if_fsync_is_off() {
     let cluster = Cluster::start(&[("fsync", "off")], &[]).await;

@@ -1,4 +1,4 @@
-//! The HTTP port: what a node tells there of itself, and to whom.
+//! The HTTP port: the information that a node serves there, and who may read it.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Asks for a page with that header more; gives status and body.
+/// Sends a GET request with the additional `header`, and returns the status and the body.
 pub(crate) async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(node).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n{header}\r\n");
@@ -26,7 +26,7 @@ pub(crate) async fn http_address(node: &Node) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
-    // So long that the RO is ready throughout, also on a busy machine.
+    // The lease is long enough for the RO to stay ready, even on a busy machine.
     let flags = [("http-listen", "127.0.0.1:0"), ("lease", "10s")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let shard = ShardName::new("a").unwrap();
@@ -103,7 +103,7 @@ async fn the_event_stream_shows_all_nodes_and_does_not_delay_shutdown() {
     assert!(cluster.ros[0].exited().await.success());
 }
 
-/// Runs `promtool` with that on its standard input.
+/// Runs `promtool` with `input` on its standard input.
 fn promtool(args: &[&str], input: &str) {
     let mut promtool = Command::new("promtool")
         .args(args)

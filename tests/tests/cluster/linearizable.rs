@@ -1,20 +1,21 @@
-//! Clients of all kinds on nodes that hear late: nothing is asserted but that what they were told is linearizable.
+//! Checks that the history of a mixed workload stays linearizable while replication is delayed.
 //!
-//! `tests/mutants` has faults that this finds.
+//! `tests/mutants` has bugs that these tests detect.
 
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::proxy::Mode;
 
-/// W3, W4, R1, R3, S3: again and again the network holds up what an RO should hear: a timestamp on its way back; then everything; then only the log,
-/// which comes at last in pieces, as it is more than the ring holds. Its clients read on, and writers of a shard get in each other's way.
+/// W3, W4, R1, R3, S3: each round delays an RO's timestamp responses, then all its traffic, and then only its
+/// log. The backlog exceeds the ring buffer, so it arrives in pieces. Meanwhile the RO's clients keep
+/// reading, and writers contend for the same shards.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_is_linearizable_under_replication_delays() {
     let flags = [("lease", "30s"), ("page-entries", "4"), ("ring-bytes", "64KiB")];
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&flags).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    // Of the link's two connections the log comes by the first, timestamps by the second.
+    // The link's first connection carries the log, and its second the timestamps.
     let log = proxy.accepted() - 2;
     cluster.add_ro("shm").await;
     let mut load = cluster.load(2);
@@ -32,10 +33,10 @@ async fn the_history_is_linearizable_under_replication_delays() {
         load.writes(10).await;
         proxy.set(Mode::Held);
         load.writes(20).await;
-        // Who asks now must not be served by the timestamp that is on its way, but wait for the log.
+        // This read must not use the older fetch that is still in flight. It must wait for the log.
         let late = ro.head(&shard, Consistency::Strong, PATIENCE);
         let later = async {
-            // Answered after the read was taken, as both go by one connection.
+            // The RO handles this after it has received the read, because both use one connection.
             ro.status(PATIENCE).await.unwrap();
             proxy.set(Mode::HeldFromUpstream(log));
             load.writes(40).await;

@@ -1,4 +1,5 @@
-//! More is asked than can be done: it is refused at once, what is taken is served, and it is over when the load is (W6).
+//! W6: an overloaded RW rejects excess writes at once, serves those that it accepts, and recovers when the
+//! load ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,7 @@ struct Counts {
     overloaded: AtomicU64,
 }
 
-/// Writes new shards one after the other until told to stop.
+/// Creates one shard after another until `stop` is set.
 async fn write_on(
     rw: Connection,
     name: usize,
@@ -47,7 +48,7 @@ async fn an_overloaded_rw_rejects_writes_at_once_and_keeps_serving() {
     let counts = Arc::new(Counts::default());
     let stop = tokio::sync::watch::Sender::new(false);
     let mut clients = JoinSet::new();
-    // Three times as many as may be in flight, on a few connections.
+    // Three times as many writers as `in-flight-max`, on a few connections.
     let mut connections = Vec::new();
     for _ in 0..4 {
         connections.push(cluster.rw.connect().await);
@@ -72,7 +73,7 @@ async fn an_overloaded_rw_rejects_writes_at_once_and_keeps_serving() {
     while let Some(client) = clients.join_next().await {
         client.unwrap();
     }
-    // The load is gone, and with it the refusals: as many as may be in flight are taken together.
+    // Without the load, the RW accepts `in-flight-max` concurrent writes again.
     let refusals = seen(&counts).1;
     let mut last = JoinSet::new();
     for n in 0..IN_FLIGHT_MAX {
@@ -83,12 +84,12 @@ async fn an_overloaded_rw_rejects_writes_at_once_and_keeps_serving() {
         assert!(matches!(write.unwrap(), Ok(Cas::Committed(..))));
     }
     assert_eq!(seen(&counts).1, refusals);
-    // Everything acknowledged is there, nothing that was refused.
+    // Every acknowledged write exists, and no rejected one.
     let entries = cluster.rw.status().await.entries;
     assert_eq!(entries, seen(&counts).0 + IN_FLIGHT_MAX as u64);
 }
 
-/// The ring is the other bound: entries so large that few fit.
+/// The ring buffer also limits the writes in flight. These entries are so large that few fit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ring_buffer_full_of_unflushed_records_rejects_writes() {
     let cluster = Cluster::start(&[("ring-bytes", "64KiB")], &[]).await;

@@ -58,7 +58,7 @@ fn assert_fits_a_phone(browser: &mut Browser) {
     assert_eq!(browser.eval("document.documentElement.scrollWidth"), 360);
 }
 
-/// Waits until the page says so in its largest letters.
+/// Waits until the page's headline shows `says`.
 async fn until_headline(browser: &mut Browser, says: &str) {
     browser.until(&format!("byId('headline').textContent === {says:?}")).await;
 }
@@ -107,7 +107,7 @@ async fn the_page_shows_each_problem_and_its_node() {
     picture(&mut browser, "page-no-rw.png", 3).await;
     assert_eq!(browser.complaints(), [""; 0]);
 
-    // The page is of this node.
+    // This node serves the page.
     cluster.ros[0].pause();
     until_headline(&mut browser, "This page has lost its connection").await;
     cluster.ros[0].resume();

@@ -1,4 +1,4 @@
-//! Another node becomes the RW: handed over to, or promoted because the RW is lost.
+//! Another node becomes the RW, by a switchover or by a promotion after the RW is lost.
 
 use headwater_client::{Promotion, PromotionError};
 use headwater_protocol::order::{Order, Pledge};
@@ -10,7 +10,8 @@ use headwater_tests::proxy::Mode;
 
 use crate::support::{assert_equal, load};
 
-/// Its configuration does not say who reigned last, but its log does: whoever promotes must look whether that one is gone.
+/// The node finds the latest RW in its log, not in its configuration. A promotion must check whether that RW
+/// is down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_remembers_the_latest_rw() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -25,7 +26,7 @@ async fn a_restarted_node_remembers_the_latest_rw() {
     assert_eq!(upstream.address, cluster.ros[0].address());
 }
 
-/// Under load, back and forth: nothing is lost, no strong read is stale, and the RW before follows by itself.
+/// Repeated switchovers under load lose no write and cause no stale strong read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_is_lossless_and_the_previous_rw_becomes_an_ro() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
@@ -45,7 +46,8 @@ async fn a_switchover_is_lossless_and_the_previous_rw_becomes_an_ro() {
     assert_equal(&cluster).await;
 }
 
-/// Whoever promotes reaches both, but its only RO does not reach the RW: what it lacks was acknowledged, so the RW stays.
+/// The client reaches both nodes, but the only RO cannot reach the RW. The RO lacks an acknowledged write, so
+/// the RW must keep its role.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_does_not_stop_an_rw_without_attached_ros() {
     let (mut cluster, network) = Cluster::start_behind_proxy(&[]).await;
@@ -67,7 +69,8 @@ async fn a_promotion_does_not_stop_an_rw_without_attached_ros() {
     assert_eq!(head.entry.unwrap().data, "two");
 }
 
-/// Somebody began a promotion and went away, so that the only RO follows no RW of an epoch before. What it lacks is not given up, and the cure is told.
+/// An abandoned promotion has left the only RO with a promise, so it cannot follow the RW and lacks a write.
+/// Promotions are refused. Restarting the RW and promoting it recovers the cluster without loss.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_does_not_stop_an_rw_whose_ros_promised_a_later_epoch() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -93,14 +96,15 @@ async fn a_promotion_does_not_stop_an_rw_whose_ros_promised_a_later_epoch() {
     assert_eq!(head.entry.unwrap().data, "two");
 }
 
-/// E4: what the furthest has received is kept; the one that was lost comes back as an RO, also where its log went on.
+/// E4: the records of the most up-to-date RO survive. The previous RW rejoins as an RO, even if its log is
+/// longer.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_most_up_to_date_ro_replaces_a_killed_rw() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
     let progress = load(&cluster, 300).await;
     progress.writes(100).await;
     cluster.history().waive("what the RW alone had is lost with it: its commits wait for no RO");
-    // One falls behind for good.
+    // This RO falls behind, and cannot catch up before the RW dies.
     cluster.ros[1].pause();
     progress.writes(100).await;
     cluster.rw.kill();
@@ -115,7 +119,7 @@ async fn the_most_up_to_date_ro_replaces_a_killed_rw() {
     assert_equal(&cluster).await;
 }
 
-/// What had come to an RO before the RW was lost is there, also where it had not taken it yet.
+/// This includes records that were still unread in the RO's ring buffer.
 #[tokio::test(flavor = "multi_thread")]
 async fn shipped_records_survive_the_loss_of_the_rw() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -133,7 +137,7 @@ async fn shipped_records_survive_the_loss_of_the_rw() {
     assert_eq!(head.entry.unwrap().data, "last");
 }
 
-/// An RW that only seems to be gone is not passed over unless somebody insists; when it goes on, it stands down by itself.
+/// An unresponsive RW may still be alive, so superseding it needs `force`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_superseded_rw_steps_down_when_it_resumes() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
@@ -155,12 +159,12 @@ async fn a_superseded_rw_steps_down_when_it_resumes() {
     assert_equal(&cluster).await;
 }
 
-/// With the RW gone an RO starts from its own disk, says where it stands, and can be promoted (E5).
+/// E5: without an RW, an RO starts from its own disk, reports its position, and can be promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_can_resume_service_after_all_have_failed() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
     let shard = headwater_protocol::ShardName::new("s").unwrap();
-    // What an RO has only received may be gone when it is killed.
+    // An RO that is killed can lose records that it has received but not flushed.
     let client = cluster.rw.client(PATIENCE).await.with_commit(CommitMode::Flushed(2));
     let written = client.append(&shard, "one".into()).await.unwrap();
     cluster.rw.kill();
@@ -179,7 +183,8 @@ async fn one_node_can_resume_service_after_all_have_failed() {
     assert_equal(&cluster).await;
 }
 
-/// E2: an RW that nobody tells of its successor begins epochs of its own, and none of them comes after the successor's.
+/// E2: an RW that does not know of its successor starts a new epoch at each restart. All of them precede the
+/// successor's.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_rw_follows_its_successor_however_often_it_has_restarted() {
     let mut cluster = Cluster::start_of_equals(&[("commit", "received 1")], &["shm", "tcp"]).await;

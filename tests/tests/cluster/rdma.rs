@@ -57,11 +57,11 @@ async fn with_busy_poll_a_link_makes_no_system_calls_until_it_is_idle() {
     crate::busy_poll::assert_an_ro_polls("verbs").await;
 }
 
-/// The fetch of a timestamp is one-sided: the RW has no part in it, and answers while it stands still.
+/// The fetch of a timestamp is one-sided, so it needs no CPU on the RW.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn an_ro_fetches_timestamps_while_its_rw_is_paused() {
-    // So that it keeps its right to read strongly for long enough.
+    // The RO's epoch lease must outlast the pause.
     let cluster = Cluster::start(&[("lease", "30s")], &["verbs"]).await;
     let (rw, shard) = (cluster.rw.connect().await, ShardName::new("s").unwrap());
     let Cas::Committed(head, _) = rw.compare_and_set(&shard, None, Bytes::new(), PATIENCE).await.unwrap()
@@ -99,10 +99,10 @@ async fn a_read_lease_over_rdma_avoids_fetches_and_expires_when_its_holder_freez
     until_lease_read(holder).await;
 }
 
-/// A cluster whose RO is on verbs because it has no better choice, and clients at work.
-async fn cluster_at_work() -> (Cluster, Load) {
+/// A cluster under load, whose RO has chosen verbs automatically.
+async fn cluster_under_load() -> (Cluster, Load) {
     let mut cluster = Cluster::start(&[("lease", "1s")], &[]).await;
-    // Or the RO would choose it.
+    // Otherwise the RO would choose shm.
     std::fs::remove_file(cluster.rw.data_dir().join("rw.sock")).unwrap();
     cluster.add_ro("auto").await;
     let ro = &cluster.ros[0];
@@ -114,7 +114,7 @@ async fn cluster_at_work() -> (Cluster, Load) {
     (cluster, load)
 }
 
-/// The RO has lost its RDMA: it goes on by tcp, and says why.
+/// Asserts that an RO that has lost RDMA falls back to tcp, and reports why.
 async fn assert_tcp_takes_over(ro: &Node, load: &Load) {
     let lost = Instant::now();
     ro.until("it notices", |status| !is_by("verbs")(status)).await;
@@ -125,11 +125,12 @@ async fn assert_tcp_takes_over(ro: &Node, load: &Load) {
     assert!(why.contains("no verbs: "), "{why}");
 }
 
-/// The ROs' plug is pulled, of the cable that `scripts/soft-roce` lays. Nothing is lost, and no read is wrong.
+/// Takes down the ROs' end of the virtual link that `scripts/soft-roce` creates. No write is lost, and no
+/// read is stale.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn when_the_link_goes_down_tcp_takes_over_until_it_is_up_again() {
-    let (cluster, load) = cluster_at_work().await;
+    let (cluster, load) = cluster_under_load().await;
     let ro = &cluster.ros[0];
     assert!(command(&["ip", "link", "set", "plug1", "down"]).wait().unwrap().success());
     assert_tcp_takes_over(ro, &load).await;
@@ -142,8 +143,8 @@ async fn when_the_link_goes_down_tcp_takes_over_until_it_is_up_again() {
     assert_equal(&cluster).await;
 }
 
-/// The ROs' device is taken away. The kernel waits with that until the processes that have soft-RoCE's device open have ended (librdmacm keeps it
-/// open), so that it cannot come back for them.
+/// Removes the ROs' device. The removal blocks until every process that has the Soft-RoCE device open has
+/// exited, and librdmacm keeps it open. So the device cannot return while the nodes run.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn when_the_device_is_removed_tcp_takes_over() {
@@ -152,14 +153,14 @@ async fn when_the_device_is_removed_tcp_takes_over() {
         !files.any(|file| file.to_string_lossy().contains("/uverbs")),
         "this process has an RDMA device open, which would block the removal: pass --skip rdma::embedded::"
     );
-    let (cluster, load) = cluster_at_work().await;
+    let (cluster, load) = cluster_under_load().await;
     let mut removal = command(&["rdma", "link", "delete", "rxe1"]);
     assert_tcp_takes_over(&cluster.ros[0], &load).await;
     load.stop().await.assert_linearizable();
     assert_equal(&cluster).await;
     drop(cluster);
     assert!(removal.wait().unwrap().success());
-    // For the tests that follow.
+    // Restore the device for later tests.
     assert!(
         command(&["rdma", "link", "add", "rxe1", "type", "rxe", "netdev", "port1"]).wait().unwrap().success()
     );

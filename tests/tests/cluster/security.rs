@@ -52,10 +52,10 @@ impl Files {
         self.0.path().join(name)
     }
 
-    /// A new authority, and a certificate by it for nodes of this host.
+    /// Creates a new CA, and a certificate that it signs for nodes on this host.
     fn certify(&self, adjust: fn(&mut CertificateParams)) {
         let mut params = CertificateParams::new([]).unwrap();
-        // OpenSSL takes a certificate with the name of its issuer for self-signed.
+        // OpenSSL treats a certificate whose subject equals its issuer as self-signed.
         params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
@@ -63,7 +63,7 @@ impl Files {
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         adjust(&mut params);
         let certificate = params.signed_by(&key, &authority).unwrap();
-        // Each file is there whole, as whoever renews certificates sees to.
+        // Replace each file atomically, as a renewal tool would, so that a node never reads a partial one.
         for (name, pem) in
             [("ca", authority.pem()), ("key", key.serialize_pem()), ("cert", certificate.pem())]
         {
@@ -72,7 +72,8 @@ impl Files {
         }
     }
 
-    /// Makes a user as a person does. Gives his secret.
+    /// Appends the output of `headwater user` to the users file, as an operator would. Returns the user's
+    /// secret.
     fn add_user(&self, name: &str, role: &str, shards: &str) -> String {
         let made = headwater(&["--json", "user", name, "--role", role, "--shards", shards]);
         let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
@@ -150,7 +151,7 @@ async fn a_cluster_works_with_authentication_and_tls() {
     let files = Files::new();
     let mut cluster = files.cluster(&["shm", "tcp"]).await;
     let client = cluster.client().await;
-    // More than any buffer on the way holds.
+    // Enough data in total to exceed every buffer on the path.
     let data = Bytes::from(vec![7; 12 << 10]);
     for i in 0..200_u64 {
         let expected = i.checked_sub(1).map(|head| Seqno::new(head).unwrap());
@@ -164,11 +165,12 @@ async fn a_cluster_works_with_authentication_and_tls() {
         let mut watch = open(ro, ro.identity()).await.unwrap().watch(&shard("s"), Seqno::ZERO).await.unwrap();
         assert_eq!(watch.next().await.unwrap().unwrap().data, data);
     }
-    // Orders go from node to node, and the next RW is followed by the one before.
+    // A switchover needs authenticated control commands, and the previous RW must authenticate to the new
+    // one.
     assert_eq!(cluster.settled(hand_over(&client, "ro1").await.epoch).await, 2);
     let written = cluster.client().await.compare_and_set(&shard("s"), Seqno::new(199).ok(), data).await;
     assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
-    // One that is started again knows the others, too.
+    // A restarted RO authenticates to the new RW too.
     cluster.ros[0].kill();
     cluster.ros[0].start().await;
     cluster.ros[0].attached().await;
@@ -206,9 +208,9 @@ async fn a_client_without_a_valid_secret_is_rejected() {
             let is_that = matches!(&error, ClientError::NotAdmitted { why, .. } if why.contains(expected));
             assert!(is_that, "{error}");
         }
-        // A node's certificate is looked at: another authority vouches for it.
-        locks_of_others(node).await;
-        // By the wire: who does not log in hears nothing but the opening, whatever he asks.
+        // A client rejects a node whose certificate is signed by a CA that it does not trust.
+        assert_untrusted_ca_is_rejected(node).await;
+        // On a raw socket, an unauthenticated client receives only the preamble, whatever it sends.
         for protocol in [CLIENT, REPLICATION] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(&[&opening(protocol)[..], &[0; 64]].concat()).await.unwrap();
@@ -217,7 +219,7 @@ async fn a_client_without_a_valid_secret_is_rejected() {
             assert_eq!(heard.len(), headwater_protocol::frame::OPENING_BYTES);
         }
     }
-    // A user is no node: nothing of the log is for him, and no region.
+    // An RO without the cluster secret cannot attach, so it gets neither the log nor a memory region.
     let others = Files::new();
     fs::write(others.path("secret"), "a secret of some other cluster's nodes").unwrap();
     for (name, secret, expected) in [
@@ -234,7 +236,7 @@ async fn a_client_without_a_valid_secret_is_rejected() {
     }
 }
 
-/// Clients take a normal close after the challenge for a wrong secret, and a reset for a transient error.
+/// Clients interpret a normal close after the challenge as a wrong secret, and a reset as a transient error.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_during_authentication_resets_the_connection() {
     let files = Files::new();
@@ -251,7 +253,7 @@ async fn a_node_that_stops_during_authentication_resets_the_connection() {
     assert_eq!(closed.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }
 
-async fn locks_of_others(node: &Node) {
+async fn assert_untrusted_ca_is_rejected(node: &Node) {
     let others = Files::new();
     let identity = others.trusting().user("ann", "whatever");
     let error = open(node, identity).await.err().unwrap();
@@ -280,7 +282,7 @@ async fn permissions_follow_the_users_file_and_its_changes() {
     let order = headwater_protocol::order::Order::Forget { node: "x".into() };
     denied(connection.order(&order, PATIENCE).await);
 
-    // Somebody is listed while the node runs, and by the command line.
+    // A user that is added while the node runs can authenticate, with the client library and with the CLI.
     let bob = files.add_user("bob", "reader", "");
     let as_bob = || async { open(&cluster.rw, files.trusting().user("bob", &bob)).await.ok() };
     let connection = eventually("bob is let in", as_bob).await;
@@ -322,7 +324,7 @@ async fn a_node_on_a_public_address_does_not_start_without_authentication() {
     rw.set("listen", "0.0.0.0:0").spawn();
     assert!(!rw.exited().await.success());
     assert!(rw.log().contains("secret_file") && rw.log().contains("anonymous"), "{}", rw.log());
-    // Nor by one of its other doors.
+    // The same applies to its other listeners.
     rw.set("listen", "127.0.0.1:0").set("http-listen", "0.0.0.0:0").spawn();
     assert!(!rw.exited().await.success());
     rw.set("users", files.path("users.toml").display()).set("http-listen", "off").spawn();
@@ -330,7 +332,7 @@ async fn a_node_on_a_public_address_does_not_start_without_authentication() {
     assert!(rw.log().contains("secret_file"), "{}", rw.log());
 }
 
-/// A way to `upstream` on which everything is overheard.
+/// Starts a proxy to `upstream` that records all traffic. Returns its address and the recording.
 async fn tapped(upstream: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
     async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, heard: Arc<Mutex<Vec<u8>>>) {
         let mut buffer = vec![0; 64 << 10];
@@ -379,17 +381,17 @@ async fn tls_hides_traffic_from_an_eavesdropper() {
     }
 }
 
-/// Says something at a port, and hears everything until the node ends the connection.
-async fn hears(address: &str, said: &[u8]) -> String {
+/// Sends `request`, and returns everything received until the node closes the connection.
+async fn hears(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(said).await.unwrap();
+    stream.write_all(request).await.unwrap();
     let mut heard = Vec::new();
-    // The node may end it over something that it has not read.
+    // The node resets the connection if it closes it with unread data.
     let _ = stream.read_to_end(&mut heard).await;
     heard.escape_ascii().to_string()
 }
 
-/// A message of PostgreSQL's protocol that begins a connection: the code, and what follows.
+/// A PostgreSQL startup message: the length, `code` and `rest`.
 fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
     let mut message = Vec::new();
     message.put_u32(8 + rest.len() as u32);
@@ -398,16 +400,18 @@ fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A scan: `cargo test -p headwater-tests --test cluster each_port_reveals -- --nocapture` prints it.
+/// To print each port's responses, run
+/// `cargo test -p headwater-tests --test cluster each_port_reveals -- --nocapture`.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_port_reveals_only_the_minimum_before_authentication() {
     let files = Files::new();
     let mut cluster = files.cluster(&[]).await;
     cluster.rw.terminate();
     assert!(cluster.rw.exited().await.success());
-    let doors = ["pg-listen", "http-listen"].map(|door| (door, format!("127.0.0.1:{}", free_port())));
-    for (door, address) in &doors {
-        cluster.rw.set(door, address);
+    let doors =
+        ["pg-listen", "http-listen"].map(|listen_flag| (listen_flag, format!("127.0.0.1:{}", free_port())));
+    for (listen_flag, address) in &doors {
+        cluster.rw.set(listen_flag, address);
     }
     cluster.rw.start().await;
     let [(_, pg), (_, http)] = &doors;
@@ -416,12 +420,12 @@ async fn each_port_reveals_only_the_minimum_before_authentication() {
         |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").into_bytes();
     let session = startup(3 << 16, b"user\0ann\0\0");
     let status = [&opening(CLIENT)[..], &[13, 0, 0, 0, 9, 1, 0, 0, 0]].concat();
-    for (port, address, said, expected) in [
+    for (port, address, request, expected) in [
         ("native", native, opening(CLIENT).to_vec(), &["HDWTRCLI"][..]),
         ("native", native, status, &["HDWTRCLI"]),
         ("native", native, opening(REPLICATION).to_vec(), &["HDWTRREP"]),
         ("native", native, b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
-        // A query before anybody has asked for one.
+        // A query before authentication.
         ("PostgreSQL", pg, [&session[..], b"Q\0\0\0\rSELECT 1\0"].concat(), &["SCRAM-SHA-256"]),
         ("PostgreSQL", pg, startup(80_877_102, &[0; 8]), &[]),
         ("HTTP", http, get("/livez"), &["200 OK", "alive"]),
@@ -429,8 +433,8 @@ async fn each_port_reveals_only_the_minimum_before_authentication() {
         ("HTTP", http, get("/metrics"), &["401 Unauthorized", "authentication required"]),
         ("HTTP", http, get("/../etc/passwd"), &["404 Not Found"]),
     ] {
-        let heard = hears(address, &said).await;
-        println!("{port:<11} says {:<60.60} hears {heard}", said.escape_ascii().to_string());
+        let heard = hears(address, &request).await;
+        println!("{port:<11} says {:<60.60} hears {heard}", request.escape_ascii().to_string());
         assert!(expected.iter().all(|expected| heard.contains(expected)), "{port}: {heard}");
         let (bytes_max, is_page) = (64, port == "HTTP");
         assert!(is_page || heard.len() <= 2 * bytes_max, "{port}: {heard}");
@@ -440,15 +444,15 @@ async fn each_port_reveals_only_the_minimum_before_authentication() {
     }
 }
 
-/// Time to say who one is, is bounded; a connection that says nothing is ended.
+/// The handshake times out if the client sends nothing, or stalls within the TLS handshake or the preamble.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_does_not_authenticate_is_closed() {
     let files = Files::new();
     let cluster = files.cluster(&[]).await;
-    let said = [&b""[..], &[22, 3, 1], &opening(CLIENT)[..3]];
-    let ended = said.map(async |said| {
+    let request = [&b""[..], &[22, 3, 1], &opening(CLIENT)[..3]];
+    let ended = request.map(async |request| {
         let mut stream = TcpStream::connect(cluster.rw.address()).await.unwrap();
-        stream.write_all(said).await.unwrap();
+        stream.write_all(request).await.unwrap();
         tokio::time::timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await
     });
     for ended in join_all(ended).await {

@@ -1,4 +1,4 @@
-//! An orderly stop: nothing is lost, nobody is left without an answer, and everyone is told.
+//! Graceful shutdown: no write is lost, every accepted request gets a response, and the ROs are notified.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// Writes until the node refuses, or is gone. Gives what was acknowledged.
+/// Writes until the node rejects a write or disconnects. Returns the acknowledged seqnos.
 async fn write_until_refused(rw: Connection, shard: ShardName) -> Vec<Seqno> {
     let (mut head, mut acknowledged) = (None, Vec::new());
     loop {
@@ -39,7 +39,7 @@ async fn write_until_refused(rw: Connection, shard: ShardName) -> Vec<Seqno> {
     }
 }
 
-/// The signal comes at another moment of the load each time.
+/// Each round sends the signal at a different stage of the load.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_under_load_completes_accepted_writes_and_ros_converge() {
     for entries in [0, 50, 200, 500, 900] {
@@ -57,7 +57,7 @@ async fn stop_under_load(entries: u64) {
     }
     cluster.all_attached().await;
     let mut writers = JoinSet::new();
-    // Four connections, sixteen writes in flight on each, another as soon as one is answered.
+    // Four connections, each of which keeps sixteen writes in flight.
     for _ in 0..4 {
         let rw = cluster.rw.connect().await;
         for _ in 0..16 {
@@ -94,7 +94,7 @@ async fn stop_under_load(entries: u64) {
     cluster.all_attached().await;
 }
 
-/// A connection has many writes in flight: those that the RW has read are all answered.
+/// A connection has many writes in flight. Each one that the RW has read gets a response.
 #[tokio::test(flavor = "multi_thread")]
 async fn accepted_writes_get_a_response_before_the_rw_exits() {
     let mut cluster = Cluster::start(&[], &[]).await;
@@ -156,7 +156,7 @@ async fn a_stopped_ro_detaches_cleanly_and_rejoins() {
     load.stop().await.assert_linearizable();
 }
 
-/// E2: an orderly stop is no licence to give a position again.
+/// E2 also holds after a graceful shutdown.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_rw_stops_at_once_and_reuses_no_lsn() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -169,11 +169,11 @@ async fn an_idle_rw_stops_at_once_and_reuses_no_lsn() {
     cluster.all_attached().await;
 }
 
-/// S4: whoever cannot hear that nothing follows is not waited for, however far behind it is.
+/// S4: the shutdown does not wait indefinitely for an RO that cannot receive the close record.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rw_stops_although_an_ros_ring_buffer_stays_full() {
     for transport in ["shm", "tcp"] {
-        // So that the link outlives the pause, and a write that blocks on it blocks for long.
+        // The lease is long, so that the link outlives the pause and a blocked send does not time out.
         let flags = [("lease", "30s"), ("ring-bytes", "64KiB")];
         let mut cluster = Cluster::start(&flags, &[transport]).await;
         let (rw, shard) = (cluster.rw.connect().await, ShardName::new("s").unwrap());
@@ -201,7 +201,7 @@ async fn the_rw_stops_although_its_socket_was_removed() {
     assert!(status.success(), "{status}");
 }
 
-/// A number that is used again at once does not hide a watch from the node that stops.
+/// Reusing a request id at once must not make the node lose track of a watch at shutdown.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_with_a_reused_id_ends_when_its_node_stops() {
     let shard = || ShardName::new("s").unwrap();
@@ -209,7 +209,7 @@ async fn a_watch_with_a_reused_id_ends_when_its_node_stops() {
     let never = Request::Head { shard: shard(), consistency: Consistency::AtLeast(Lsn::new(1 << 40)) };
     for requests in [
         vec![(5, watch()), (6, Request::Unwatch { watch: 5 }), (5, watch()), (7, Request::Status)],
-        // A read by the number of a watch ends without it.
+        // A read with the same id as a watch ends, while the watch stays open.
         vec![(5, watch()), (5, never)],
     ] {
         let mut cluster = Cluster::start(&[], &[]).await;
@@ -219,7 +219,7 @@ async fn a_watch_with_a_reused_id_ends_when_its_node_stops() {
             RequestFrame { id, deadline_ms: 1, request }.encode(&mut bytes);
         }
         stream.write_all(&bytes).await.unwrap();
-        // Something is answered after the opening, so all of it was taken.
+        // A response after the preamble shows that the node has read the requests.
         stream.read_exact(&mut [0; OPENING_BYTES + 8]).await.unwrap();
         cluster.rw.terminate();
         let status = cluster.rw.exited().await;
@@ -227,18 +227,18 @@ async fn a_watch_with_a_reused_id_ends_when_its_node_stops() {
     }
 }
 
-/// Tells an RW to stand down, and to give up after a second what it cannot have flushed and shipped. Whoever told it goes away as soon as it has
-/// begun.
-async fn tell_to_stand_down(rw: &Node, epoch: Epoch) {
-    let teller = headwater_client::Connection::open(rw.address(), PATIENCE).await.unwrap();
+/// Sends the RW a step-down command, with one second to flush and ship its pending writes. Abandons the
+/// request as soon as the step-down has begun.
+async fn request_step_down(rw: &Node, epoch: Epoch) {
+    let requester = headwater_client::Connection::open(rw.address(), PATIENCE).await.unwrap();
     let pledge = Pledge { epoch: epoch.next(), ..Pledge::default() };
     let told =
-        tokio::spawn(async move { teller.order(&Order::StandDown(pledge), Duration::from_secs(1)).await });
+        tokio::spawn(async move { requester.order(&Order::StandDown(pledge), Duration::from_secs(1)).await });
     rw.logged("stepping down for a promotion").await;
     told.abort();
 }
 
-/// Whoever told an RW to stand down may go away: it must not be left refusing writes while nobody else can take them.
+/// Otherwise the RW would keep rejecting writes while no other node could take over.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_steps_down_even_if_the_requester_does_not_wait() {
     let cluster = Cluster::start(&[("commit", "received 1")], &["shm"]).await;
@@ -248,34 +248,34 @@ async fn an_rw_steps_down_even_if_the_requester_does_not_wait() {
         tokio::spawn(async move { rw.compare_and_set(&shard, None, Bytes::from("x"), PATIENCE).await });
     let waits = |status: &NodeStatus| status.positions.appended > status.positions.visible;
     let epoch = cluster.rw.until("a write waits for the RO", waits).await.epoch;
-    tell_to_stand_down(&cluster.rw, epoch).await;
+    request_step_down(&cluster.rw, epoch).await;
     cluster.rw.until("it is an RO", |status| status.role == Role::Ro).await;
     assert!(write.await.unwrap().is_err());
 }
 
-/// E3: another may reign by then, and an RO that has not left yet must not go on reading strongly by the one that stood down.
+/// E3: another node may already be the RW, so an RO that is still attached must stop serving strong reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rw_that_stepped_down_renews_no_lease() {
-    // So long that a busy machine does not end one by itself.
+    // The lease is long enough not to expire by accident on a busy machine.
     let mut cluster = Cluster::start(&[("lease", "1s")], &[]).await;
     cluster.rw.kill();
     let disk = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
     cluster.rw.start().await;
     cluster.add_ro("shm").await;
-    // It ends its links when its log is on its disk.
+    // The RW closes its links only after it has flushed its log, so a hung disk keeps them open.
     disk.set_disk_hangs(true);
     let (rw, shard) = (cluster.rw.connect().await, ShardName::new("s").unwrap());
     tokio::spawn(async move { rw.compare_and_set(&shard, None, Bytes::from("x"), PATIENCE).await });
     let waits = |status: &NodeStatus| status.positions.appended > status.positions.flushed;
     let epoch = cluster.rw.until("a write waits for the disk", waits).await.epoch;
-    tell_to_stand_down(&cluster.rw, epoch).await;
+    request_step_down(&cluster.rw, epoch).await;
     let is_over = |status: &NodeStatus| {
         status.upstream.as_ref().is_some_and(|upstream| upstream.connected && upstream.lease_ms == 0)
     };
     cluster.ros[0].until("the RO has no lease, though still a link", is_over).await;
 }
 
-/// A read that waits for what may never come does not hold up the node that stops.
+/// A read that waits for an unreachable LSN does not delay the shutdown.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_is_refused_when_its_node_stops() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
@@ -285,7 +285,7 @@ async fn a_read_that_waits_is_refused_when_its_node_stops() {
         let node = if stop_rw { &mut cluster.rw } else { &mut cluster.ros[0] };
         let connection = node.connect().await;
         let stops = async {
-            // Answered after the read was taken, as both go by one connection.
+            // The node handles this after it has received the read, because both use one connection.
             connection.status(PATIENCE).await.unwrap();
             node.terminate();
         };

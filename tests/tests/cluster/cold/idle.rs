@@ -1,4 +1,4 @@
-//! H11: more shards than have room for their heads.
+//! H11: more shard heads than fit in memory.
 
 use futures_util::future::join_all;
 use headwater_client::Consistency::Eventual;

@@ -55,7 +55,7 @@ async fn f2_a_rolled_back_rw_starts_as_an_ro_and_does_not_vote() {
     cluster.rw.start().await;
     assert_eq!(cluster.rw.status().await.role, Role::Ro);
     assert_not_promoted(&cluster.client().await, &Promotion::default(), lacks_quorum).await;
-    // It remembers without a witness.
+    // The node stays an RO after a restart, even with the RO that exposed the rollback down.
     cluster.ros[0].kill();
     cluster.rw.kill();
     cluster.rw.start().await;

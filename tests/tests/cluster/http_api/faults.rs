@@ -9,7 +9,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p3_an_unknown_outcome_differs_from_a_failure() {
-    // From log format 4 on, the RO would wait for the next RW to settle the write that is in flight.
+    // From log format 4 on, the RO would wait for the next RW to resolve the write that is in flight.
     let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
     let (mut rw, mut ro) = (Http::to(&cluster.rw).await, Http::to(&cluster.ros[0]).await);
     // There is no second RO, so these fall back to the default mode after their deadlines.

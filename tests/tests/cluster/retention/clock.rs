@@ -1,4 +1,4 @@
-//! T5: no entry expires on the word of one clock.
+//! T5: a single wrong clock cannot make entries expire.
 
 use headwater_client::Promotion;
 use headwater_protocol::status::ProblemKind::RetentionClock;
