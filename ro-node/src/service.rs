@@ -10,8 +10,8 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin,
-    PrefixBarrier, Reply, Service, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
+    Service, SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
@@ -141,7 +141,7 @@ impl FeedSource for Ro {
         self.state.recent.source()
     }
 
-    fn prefix_barrier(&self, prefix: &str) -> Option<PrefixBarrier> {
+    fn sync_barrier(&self, prefix: &str) -> Option<SyncBarrier> {
         let (state, barrier) = (self.state.clone(), PrefixBarrier::new(prefix));
         // V5 holds on any link, because a node closes its connections before it discards any of its log.
         Some(Box::new(move |since| {

@@ -67,7 +67,7 @@ pub use request::read::{ReadSource, barrier, read_pinned};
 pub use request::reply::Reply;
 pub use request::service::{Service, WriteTarget};
 pub use request::uncommitted::{Acknowledger, Uncommitted};
-pub use request::view::{PrefixBarrier, ViewRequest};
+pub use request::view::{SyncBarrier, ViewRequest};
 pub use request::watch::stream_entries;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
 pub use stop::Stop;

@@ -18,7 +18,7 @@ use crate::memory::feed_pool::{Share, Tier};
 use crate::memory::{Account, BufferCharge};
 use crate::request::prefix_watch::{changed, subscribe};
 use crate::request::read::loading;
-use crate::request::view::{PrefixBarrier, Wakeup, woken};
+use crate::request::view::{SyncBarrier, Wakeup, woken};
 use crate::{Handled, Origin, Prefix, Reply, pace};
 
 /// The memory limit of one batch, and of a window that is read on the session thread. A single commit may exceed it.
@@ -48,7 +48,7 @@ pub trait FeedSource: Send + Sync + 'static {
     }
 
     /// A replica's barrier for one prefix.
-    fn prefix_barrier(&self, _prefix: &str) -> Option<PrefixBarrier> {
+    fn sync_barrier(&self, _prefix: &str) -> Option<SyncBarrier> {
         None
     }
 }

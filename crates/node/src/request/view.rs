@@ -50,12 +50,12 @@ impl Barrier {
 }
 
 /// V4: given an LSN, returns the applied one if no acknowledged write under a prefix is later than the former. It never waits.
-pub type PrefixBarrier = Box<dyn Fn(Lsn) -> Option<Lsn> + Send + Sync>;
+pub type SyncBarrier = Box<dyn Fn(Lsn) -> Option<Lsn> + Send + Sync>;
 
 /// Lets a session respond to a sync without waking its view's stream. Only the session's task uses it.
 #[derive(Default)]
 pub(crate) struct Shortcut {
-    barrier: OnceLock<PrefixBarrier>,
+    barrier: OnceLock<SyncBarrier>,
     /// The stream's last mark.
     mark: AtomicU64,
 }
@@ -133,7 +133,7 @@ impl ViewRequest {
                 Ok(passed) => Some(passed),
                 Err(error) => return failed(error),
             };
-            source.prefix_barrier(&prefix).map(|barrier| shortcut.barrier.set(barrier));
+            source.sync_barrier(&prefix).map(|barrier| shortcut.barrier.set(barrier));
             let wakeup = Arc::new(Notify::new());
             let replies = {
                 let (source, log, prefix, wakeup) =
