@@ -16,6 +16,9 @@ use crate::{Client, ClientError, Consistency, FeedBatch, FeedGap, FeedStart};
 /// - A batch has whole commits. Store its position atomically with its effects to process each entry exactly once.
 /// - It continues on another node as a [`Watch`](crate::Watch) does, without repeats or silent gaps.
 /// - A slow consumer causes backpressure. Dropping the feed ends it.
+/// - If a shard loses more entries while the feed reads an old position, its gap can be reported twice. Entries that the
+///   feed would have omitted can then arrive, followed by their removal.
+/// - A start [after an LSN](FeedStart::AfterLsn) can report gaps again that an earlier feed has accepted.
 pub struct Feed {
     batches: mpsc::Receiver<Result<FeedBatch, FeedError>>,
     /// What [`Feed::next`] returns from now on, unless it is a gap and is skipped.

@@ -180,7 +180,8 @@ impl Config {
         Setting(
             "retention_every",
             "TIME|off",
-            "How often this node enforces the retention policies as the RW; with off, it removes nothing",
+            "How often this node enforces the retention policies as the RW; with off, it removes nothing\n\n\
+             From 10ms to 24h.",
         ),
     ];
 

@@ -44,7 +44,7 @@ enum RoleArg {
     Replica,
     /// Also write
     Writer,
-    /// Also promote and remove members
+    /// Also change retention, erase, promote and remove members
     Admin,
 }
 

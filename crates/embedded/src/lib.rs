@@ -11,6 +11,15 @@
 //! | `headwater-follow` | Finds the primary (RW), copies the state and applies the log. |
 //! | One of the link | Receives over tcp, or detects a lost peer. |
 //! | `headwater-client`, only if blocking | Runs the client's connections and watches. |
+//!
+//! Name lookups, transport probes and large truncates start short-lived threads. One that waits for an unresponsive node
+//! can outlive the replica until its timeout. A `pthread_atfork` handler detects forks.
+//!
+//! # Memory and devices
+//!
+//! Besides its data, a replica needs the RW's `ring_bytes`, up to 10 MiB of tables, and over a network 64 bytes for each
+//! timestamp slot. A verbs link has two queue pairs per CPU for reads, up to 32. RDMA devices stay open until the process
+//! exits, and their asynchronous events are left to the application.
 
 mod options;
 mod error;

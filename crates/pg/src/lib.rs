@@ -30,6 +30,26 @@
 //! - Preparing a statement, or binding a write, does not take the transaction's snapshot.
 //! - Both of two concurrent `CREATE ... IF NOT EXISTS` can commit. The second skips, without a notice.
 //! - `COPY` reports a table in a missing schema as 42P01, not 3F000.
+//! - Text cannot contain NUL (22021). Queries still return a shard whose name does; select it with `LIKE` and `_`.
+//! - A time in text results requires the `DateStyle` `ISO`, and a named zone needs `tzdata` on the node. A parameter
+//!   for a time must be a `timestamptz` (42804).
+//! - Objects have no owner, so `$user` in `search_path` matches no schema.
+//! - A prepared statement survives the recreation of its table, unless the shape or a column that it uses has changed.
+//!   It then fails with "cached plan must not change result type" (0A000).
+//! - A first write omits its marker, with a warning, if a member runs `42e1fe9` or the marker exceeds a size limit.
+//! - A table's own column takes precedence over a hidden column of the same name.
+//! - An RO that forwards writes applies its own `entry_bytes_max` too. Its sessions share one of the RW's connections.
+//!
+//! # Further causes of 40001
+//!
+//! - While a query lists shards, it saves the earlier bounds of those that lose entries, in up to 64 MiB. If they do not
+//!   fit, the node retries the query, and then fails it. Before log format 3, appends take that memory too.
+//! - A query cannot save the bounds of a shard whose rows after the snapshot are evicted, so a deletion from it can fail
+//!   the query.
+//! - A range of `lsn` can fail once a shard has lost any rows since the snapshot, even rows outside the range.
+//! - A snapshot can fail to read a shard that was created after it and then updated or deleted from. It also fails to
+//!   read a later table that took another table's name.
+//! - For validation, `DROP TABLE consensus` and a query that spans over 50 of a user's prefixes read every table.
 //!
 //! # Further session limits
 //!
@@ -40,6 +60,7 @@
 //! | Savepoints in a transaction | 10,000 | 54000 |
 //! | A message before authentication | 10,000 bytes | the connection is closed |
 //! | Time to authenticate | 5 seconds | the connection is closed |
+//! | A pause within a message of more than 256 KiB | 60 seconds | the connection is closed |
 //!
 //! # Introspection
 //!

@@ -76,7 +76,8 @@ pub struct EpochStart {
     /// echoed. The next epoch starts once all these leases have expired (E3, R6).
     ///
     /// From log format 4 on, the upper 32 bits hold the epoch's [id](EpochStart::id), so that every copy and
-    /// comparison of this struct includes it. Read the lease with [`EpochStart::lease`].
+    /// comparison of this struct includes it; the released struct cannot gain a field. Read the lease with
+    /// [`EpochStart::lease`].
     pub lease_ms: u64,
     /// The RW's node id. A starting node thus learns from the log alone whether it was the last RW, and no
     /// other file can contradict that. If two nodes start the same epoch at the same LSN, the id makes their

@@ -28,13 +28,22 @@
 //! - Half of the other seeds evict all but about 64 KiB of entries to history files.
 //! - Seeds from 100 on have an application with an embedded replica, whose reads are part of the history. It is
 //!   killed, frozen and cut off from the RW. Writes must continue, and its local reads must resume after each turn.
+//!   These seeds also read through views.
 //! - From 2000 on, the seeds that evict also set retention policies, unless they combine `local` with accidents. No entry
 //!   within its limits may be missing, and after recovery every node must have exactly those entries. Ages are checked
-//!   until a wall clock jumps.
+//!   until a wall clock jumps. The client keeps adding exemptions, and no acknowledged policy may be missing.
 //! - From 3000 on, half of the seeds that evict also offload to a directory archive, which is pruned before every third
 //!   turn. It survives a power loss, and no partition affects it. A host's slow, hung or failed flushes affect its uploads.
+//!   One shard is written so slowly that its scans read from there. No node may end with a corrupt or missing file.
+//! - From 4000 on, two in three of the seeds that offload first roll all nodes back, and leave the abandoned branch in the
+//!   archive for two turns. Other entries take its seqnos and LSNs, and every node must serve those.
+//! - From 5000 on, no seed uses `local`, and each turn also damages one node, or two with `flushed 2`. It flips a bit in a
+//!   file, zeroes a block, truncates or removes the file, or puts back an older version of it or of the whole directory, also
+//!   in place. With `flushed`, the other nodes may stop too, one of them early, and all start in any order. An object of the
+//!   archive is damaged as well, unless it is the only copy of its entries.
+//! - From 6000 on, the accidents also add and remove a non-voter, and change the commit mode, each around a change of the RW.
 //! - From 7000 on, the seeds with retention that start in the newest log format have more heads than fit in memory,
-//!   and disks that count as nearly full.
+//!   and disks that count as nearly full. From 8000 on, they also reuse expired names, and erase.
 //!
 //! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost

@@ -1,4 +1,4 @@
-//! Runs an HTTP client and a SQL client on each permanent node.
+//! Runs an HTTP client and a SQL client on each permanent node. They use no streams or transaction blocks.
 
 mod http;
 mod listener;

@@ -1,4 +1,5 @@
-//! One wait for all strong reads that arrived together.
+//! One wait for all strong reads that arrived together. A future, a queue slot and a wake-up for each read would
+//! cost more CPU time than the read itself.
 //!
 //! Waiting only saves work, and proves nothing. Afterwards each read checks its timestamps as usual, normally finds
 //! them cached, and otherwise waits alone.

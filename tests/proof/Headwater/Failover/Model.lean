@@ -6,6 +6,19 @@ Replication, promotion and restarts with a fixed member list.
 
 Sending a message and acting on it are separate steps, so it can be late or lost. There are no clocks, leases or
 surveys: an attempt can start at any time, for any term, and a stale RW can run forever.
+
+| Step | Rust function |
+| --- | --- |
+| `append`, `flush` | As in `Reads/Model.lean`, and on an RO the thread of `LogCopy::spawn` |
+| `ship`, `receive`, `confirm` | `Shipper::ship`, `Applier::step`, `LogStream::report` |
+| `acknowledge` | `Committer::advance`, `CommitCondition::is_met` |
+| `welcome` | `Attacher::open` |
+| `attach`, `decline`, `detach` | `Follower::handshake`, `detach` |
+| `promise`, `release` | `Promises::promise`, `release` |
+| `report`, `accept` | `Follower::report`, `accept_promotion` |
+| `choose`, `refuse`, `abort` | `Attempt::choose`, `Steps::appoint`, `Steps::run` |
+| `start` | `Wal::start_epoch`, `may_resume` |
+| `restart` | `Node::role_from_disk`, and `hand_over` for a step-down |
 -/
 
 namespace Headwater.Failover

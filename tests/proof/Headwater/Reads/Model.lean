@@ -7,6 +7,21 @@ One epoch of a cluster, from an empty log: an RW, its ROs and their clients.
 A node that reads another's word may get any value up to the current one, which covers every delay and
 reordering. Fetches stay in the network forever, so they may be delayed, lost or delivered twice. A node that
 stops takes no further step, and an RO that attaches again is a new one.
+
+| Step | Rust function |
+| --- | --- |
+| `append` | `Writer::compare_and_set`, `begin`, `truncate`, `commit` |
+| `flush` | The thread of `spawn_flusher` |
+| `takeBatch` | `Committer::advance` |
+| The RW's `stamp`, `apply`, `publish`, `acknowledge` | `Committer::commit_batch` |
+| `respond` | `Committer::submit` |
+| An RO's `receive`, `apply` | `Applier::step` |
+| `sendFetch`, `sample`, `completeFetch` | `ReplicaState::serve_queue`, `Link::read_many`, `LamportTimestamp::publish` |
+| `arrive`, `reuseFetch`, `load` | `ReplicaState::nanos`, `Upstream::fetched_since` and `fetched_by`, `Upstream::load` and `read_directly` |
+| `requestLease`, `release` | `Requester::step`, `release` |
+| `grant`, `expire` | `Holder::step` |
+| `checkLease`, `loadLeaseTable` | `ReadLease::table`, `ReceivedTable::timestamp` |
+| `serveOnRo`, `serveOnRw` | `ReplicaState::serve`, `HeadQuery`, `RangeQuery` |
 -/
 
 namespace Headwater.Reads

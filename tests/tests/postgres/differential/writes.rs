@@ -1,4 +1,4 @@
-//! Generates writes to log tables, and predicts the refusals that `docs/guides/postgres.md` documents.
+//! Generates writes to log tables, and predicts the refusals that `docs/reference/sql.md` documents.
 
 use super::request::Parameter::{Data, Number, Text};
 use super::request::{Kind, Parameter, Statement};

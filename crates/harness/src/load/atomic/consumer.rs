@@ -1,4 +1,7 @@
 //! Clients that read the feed of the atomic workload's prefix. Before log format 3, they wait for it.
+//!
+//! One consumer follows the log, and one keeps starting over. Both resume from stored positions. At the end, each node must
+//! serve a complete feed.
 
 use std::time::Duration;
 
