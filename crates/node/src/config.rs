@@ -5,11 +5,12 @@ mod help;
 mod load;
 mod log_filter;
 
-use headwater_settings::SettingError;
+use headwater_settings::{SettingError, de};
+use serde_json::Value;
 use thiserror::Error;
 
 pub use common::{Anonymous, Common, Fsync, Switch};
-pub use load::{load, load_with_sources, set_version};
+pub use load::{load, load_grouped, load_with_sources, set_version};
 pub(crate) use log_filter::LogFilter;
 
 /// An invalid configuration. The text names the setting.
@@ -28,3 +29,23 @@ impl From<SettingError> for ConfigError {
 /// The key `data_dir` has the flag `--data-dir` and the variable `HEADWATER_DATA_DIR`.
 /// `-h` shows only the first paragraph of the help text; `--help` and the man page show all of it.
 pub struct Setting(pub &'static str, pub &'static str, pub &'static str);
+
+impl Setting {
+    /// The first paragraph of the help text. It ends in `[default: VALUE]` if the setting has a default.
+    pub fn summary(&self, defaults: &Value) -> String {
+        let summary = self.2.split_once("\n\n").map_or(self.2, |(summary, _)| summary);
+        match de::optional_text(&defaults[self.0]) {
+            // A size is serialized as `64.0 MiB`.
+            Ok(Some(default)) => format!("{summary} [default: {}]", default.replace(".0 ", "")),
+            _ => summary.into(),
+        }
+    }
+}
+
+/// Settings that `--help` lists under one heading.
+pub struct Group {
+    /// The heading.
+    pub heading: &'static str,
+    /// The settings' keys in their order, separated by spaces.
+    pub keys: &'static str,
+}

@@ -1,5 +1,6 @@
 //! All settings of a node.
 
+mod help;
 mod warnings;
 
 use std::ffi::OsString;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use headwater_http::ApiOptions;
 use headwater_node::Host;
-use headwater_node::config::{Common, ConfigError, Setting, load_with_sources};
+use headwater_node::config::{Common, ConfigError, load_grouped};
 use headwater_node::memory::Quota;
 use headwater_rdma::BUSY_POLL_MAX;
 use headwater_settings::{Given, InvalidValue, bytes, de, is_off, list, number, switch};
@@ -18,6 +19,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Program;
+use help::{ALL_SETTINGS, GROUPS};
 
 const SCRUB_EVERY: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(30 * 24 * 60 * 60);
@@ -169,187 +171,32 @@ fn session_threads<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZero
     threads.map_err(Error::custom)
 }
 
-const ALL_SETTINGS: &[&[Setting]] = &[
-    &Common::SETTINGS,
-    &headwater_rw_node::Config::SETTINGS,
-    headwater_rw_node::Config::MORE_SETTINGS,
-    &headwater_ro_node::Config::SETTINGS,
-    headwater_ro_node::Config::MORE_SETTINGS,
-    &Config::SETTINGS,
-];
-
 impl Config {
-    const SETTINGS: [Setting; 21] = [
-        Setting(
-            "pg_forward_writes",
-            "on|off",
-            "Whether an RO accepts SQL writes and forwards their commits to the RW\n\n\
-             Set it on every node. Clients can then use any node, and their sessions outlive a failover.",
-        ),
-        Setting(
-            "http_api",
-            "on|off",
-            "Whether the HTTP listener also serves reads and writes, under /v1/, and the status page shows data\n\n\
-             Without authentication, every client that reaches `http_listen` can then read and write all shards.",
-        ),
-        Setting(
-            "http_hosts",
-            "NAME,...",
-            "Further host names under which the HTTP API is served without authentication, such as a load balancer's\n\n\
-             IP addresses, localhost and the advertised name always work. Other names are refused, because a web \
-             page can point its own name at the node. With authentication, every name works.",
-        ),
-        Setting(
-            "http_origins",
-            "ORIGIN,...",
-            "Origins of the web pages that may use the HTTP API, such as https://app.example.com\n\n\
-             Such a page can send any request with the browser's credentials. The node's own origin always works.",
-        ),
-        Setting(
-            "session_threads",
-            "N|auto",
-            "Threads that serve clients, from 1 to 1024 [default: auto, one fewer than the cores but at least 1]",
-        ),
-        Setting(
-            "rdma_tos",
-            "0..255|auto",
-            "Type of service of RDMA links (4 x DSCP + ECN), the same on all nodes; selects the lossless traffic class on RoCE [default: auto, the system's]",
-        ),
-        Setting(
-            "busy_poll",
-            "TIME|off",
-            "How long replication threads poll after the last record before they sleep, up to 1s; lowers latency, and takes a core for each link",
-        ),
-        Setting(
-            "direct_io",
-            "on|off",
-            "Whether the WAL is written past the page cache; applies on ext4 and XFS, with fsync on\n\n\
-             off costs CPU time, but recovery, the archive and lagging ROs then read recent log from memory.",
-        ),
-        Setting(
-            "feed_wal",
-            "on|off",
-            "Serve recent feed positions from the WAL; with off, a feed never has a removed entry, and reports a gap instead",
-        ),
-        Setting(
-            "disk_headroom",
-            "SIZE|auto|off",
-            "Disk space that appends leave free, so that truncates, deletes and retention can empty a full disk\n\n\
-             auto is what new checkpoints and a compaction need.",
-        ),
-        Setting(
-            "scrub_every",
-            "TIME|off",
-            "Interval at which the node verifies its log, checkpoints and history files, and repairs corrupt ones\n\n\
-             From 10ms to 30 days. A pass also follows each start, and reads 4MiB per second. In each pass, the RW \
-             downloads 1/30 of the offloaded history files.",
-        ),
-        Setting(
-            "evict_above",
-            "SIZE|auto|off",
-            "Memory for the entries below the heads; above it, the oldest move to history files. auto is \
-             half of what shards and heads leave of memory_quota\n\n\
-             A size must be at least 64KiB, and counts up to 3/4 of what they leave. A lower one shortens \
-             checkpoints and restarts, and sends more scans to the disk. off writes no more history files, \
-             so memory_quota limits the history. Eviction needs a data directory and log format 3.",
-        ),
-        Setting(
-            "offload_above",
-            "SIZE|off",
-            "Disk space for history files; above it, the oldest are deleted once the archive has them, and read from \
-             there\n\n\
-             The archive then holds their only copy. A new RO copies no archived history file. 0 keeps none on the \
-             disk. off downloads the offloaded files again. A size needs archive and a data directory.",
-        ),
-        Setting(
-            "memory_quota",
-            "SIZE|auto|off",
-            "Memory for shards and entries; if eviction cannot keep them below it, the RW rejects appends, \
-             and an RO soon stops replicating. auto derives it from the cgroup, rlimits and RAM\n\n\
-             A size must be at least 64KiB. Give all nodes the same quota. An entry counts as its data \
-             plus 112 bytes. A shard counts as its name plus 320 bytes, or plus 112 once it is deleted. \
-             The RW adds its uncommitted writes. `headwater status` shows the usage.\n\n\
-             At the quota, the RW rejects appends as overloaded; reads, truncates and deletes still \
-             work. Commits that both append and remove entries may use a reserve of 1/32 of the quota \
-             (64KiB to 64MiB), or half of it if they add more than they free. At 1/8 above the quota \
-             (with auto, at least 1/3), an RO stops replicating and serving strong reads. A node exits \
-             during recovery only if its data exceeds the limits of the process; a lower quota never \
-             prevents a start. off removes all of these bounds.\n\n\
-             auto reads the limits once, at start-up, and takes the one that leaves the least room \
-             after the node's fixed needs. Under a cgroup limit, these are 40MiB and twice \
-             `ring_bytes`; on an RO, set `ring_bytes` to the RW's. At least 1/16 of the room is for \
-             clients, which also borrow memory that data does not use; a request that does not fit \
-             fails as overloaded. The quota is 3/4 of the rest, and is logged as `memory quota`. With the \
-             default settings, a cgroup of 512MiB gives 207MiB, one of 8GiB gives 5.5GiB, and 16GiB of \
-             RAM gives 9.7GiB.\n\n\
-             Set a size if the node shares its host or cgroup with other large processes.\n\n\
-             With glibc, freed memory returns to the system within seconds, except for pages that still \
-             hold part of an entry. If this fragmentation brings the process near its limit, the RW \
-             rejects appends early and says so. A restart compacts the heap.",
-        ),
-        Setting(
-            "etcd",
-            "HOST[:PORT],...",
-            "etcd endpoints, each HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT; enables \
-             automatic failover\n\n\
-             A URL without a port means port 80 or 443. A single HOST without a port, TLS or \
-             credentials is also tried on port 80.\n\n\
-             Credentials in one URL apply to all endpoints. In them, write a comma as %2C and a percent \
-             sign as %25. Logs show only HOST:PORT. Prefer `etcd_password_file`, because other local \
-             users can read a command line.",
-        ),
-        Setting(
-            "etcd_ttl",
-            "TIME",
-            "TTL of the etcd leader lease, the same on all nodes; a lost RW is replaced after it\n\n\
-             From 1s to 5m. Keep it at least five times etcd's election timeout.",
-        ),
-        Setting(
-            "etcd_user",
-            "NAME",
-            "etcd user, unless a URL in `etcd` names it\n\n\
-             The user needs readwrite on the prefix /headwater/CLUSTER/. The node authenticates again \
-             when etcd rejects its token.\n\n\
-             While etcd has authentication disabled, the node logs a warning and connects anonymously. \
-             Configure the nodes first, then run `etcdctl auth enable`.",
-        ),
-        Setting(
-            "etcd_password_file",
-            "FILE",
-            "File with the etcd user's password\n\n\
-             The node rereads this file and the three TLS files for etcd at each new connection, so \
-             rotating them needs no restart.",
-        ),
-        Setting(
-            "etcd_tls_ca",
-            "FILE",
-            "Certificate authorities of etcd's servers (PEM); enables TLS to etcd",
-        ),
-        Setting("etcd_tls_cert", "FILE", "Client certificate for etcd (PEM)"),
-        Setting("etcd_tls_key", "FILE", "Private key of `etcd_tls_cert` (PEM)"),
-    ];
-
     /// Reads and validates the settings of `program`.
     pub(crate) fn load(
         program: Program,
         args: impl IntoIterator<Item = OsString>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<(Config, Given), ConfigError> {
-        let (action, defaults) = match program {
-            Program::Rw => ("bootstraps a cluster as the primary (RW)", Config::new("rw", "127.0.0.1:7600")),
-            Program::Ro => ("joins a cluster as a read replica (RO)", Config::new("ro", "127.0.0.1:0")),
+        let action = match program {
+            Program::Rw => "bootstraps a cluster as the primary (RW)",
+            Program::Ro => "joins a cluster as a read replica (RO)",
         };
+        let defaults = Config::defaults(program);
         let about = format!("A Headwater node. With an empty data directory, it {action}.");
         let command = clap::Command::new(program.name()).about(about);
-        let (mut config, given) = load_with_sources(command, args, variables, ALL_SETTINGS, &defaults)?;
+        let (mut config, given) = load_grouped(command, args, variables, ALL_SETTINGS, GROUPS, &defaults)?;
         config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }
 
-    fn new(name: &str, listen: &str) -> Config {
+    fn defaults(program: Program) -> Config {
         Config {
-            common: Common::new(name, listen),
+            common: match program {
+                Program::Rw => Common::new("rw", "127.0.0.1:7600"),
+                Program::Ro => Common::new("ro", "127.0.0.1:0"),
+            },
             rw: Default::default(),
             ro: Default::default(),
             memory_quota: Quota::Auto,
@@ -461,5 +308,7 @@ impl Config {
     }
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

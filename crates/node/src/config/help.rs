@@ -8,24 +8,23 @@ impl Common {
         Setting(
             "listen",
             "HOST[:PORT]",
-            "Address for clients and replication; port 0 picks a free port\n\n\
-             A node that listens on a host name advertises that name, unless its certificate covers \
-             only the IP address.",
+            "Address for native clients and replication\n\n\
+             Port 0 picks a free port. A node that listens on a host name advertises that name, unless its \
+             certificate covers only the IP address.",
         ),
         Setting(
             "pg_listen",
             "HOST[:PORT]|auto|off",
-            "Address of the PostgreSQL listener; the default port is 100 above that of `listen`\n\n\
-             auto uses the host of `listen`. With auto, or a host without a port, the port is 7700 if \
-             that of `listen` is 7600, and a free port if that of `listen` is 0.",
+            "Address of the PostgreSQL listener; auto is 100 ports above `listen`\n\n\
+             auto uses the host of `listen`. With auto, or a host without a port, the port is 7700 if that of \
+             `listen` is 7600, and a free port if that of `listen` is 0.",
         ),
         Setting(
             "http_listen",
             "HOST[:PORT]|auto|off",
-            "Address for metrics, health checks and the status page; the default port is 200 above that \
-             of `listen`\n\n\
-             auto uses the host of `listen`. With auto, or a host without a port, the port is 7800 if \
-             that of `listen` is 7600, and a free port if that of `listen` is 0.",
+            "Address for metrics, probes and the status page; auto is 200 ports above `listen`\n\n\
+             auto uses the host of `listen`. With auto, or a host without a port, the port is 7800 if that of \
+             `listen` is 7600, and a free port if that of `listen` is 0.",
         ),
         Setting(
             "secret_file",
@@ -33,11 +32,7 @@ impl Common {
             "File with the cluster secret, the same on all nodes; makes authentication mandatory",
         ),
         Setting("users", "FILE", "File with users and their roles; see `headwater user`"),
-        Setting(
-            "tls_cert",
-            "FILE",
-            "The node's certificate chain (PEM); connections from other hosts must then use TLS",
-        ),
+        Setting("tls_cert", "FILE", "The node's certificate chain (PEM); other hosts must then use TLS"),
         Setting("tls_key", "FILE", "Private key of `tls_cert` (PEM)"),
         Setting(
             "tls_ca",
@@ -46,22 +41,24 @@ impl Common {
         ),
         Setting(
             "anonymous",
-            "local|on",
-            "Allow running without authentication: local (only on loopback) or on (on any address; UNSAFE)",
+            "local|on|off",
+            "Allow running without authentication: local (on loopback), on (UNSAFE) or off\n\n\
+             on allows it on any address. off requires `secret_file`.",
         ),
         Setting(
             "advertise",
             "HOST[:PORT]",
-            "Address that clients and other nodes connect to [default: the host and port of `listen`]\n\n\
-             It must be unique to each node. Set it behind NAT. A node that listens on 0.0.0.0 does not \
-             start without it.",
+            "Address that clients and other nodes connect to [default: as `listen`]\n\n\
+             It must be unique to each node. Set it behind NAT. A node that listens on 0.0.0.0 does not start \
+             without it.",
         ),
-        Setting("name", "NAME", "Node name, shown in `status` and logs"),
+        Setting("name", "NAME", "Name in `status` and logs; give each node its own"),
         Setting("cluster", "NAME", "Cluster name; nodes of other clusters are refused"),
         Setting(
             "data_dir",
             "DIR|none",
-            "Directory for the log and checkpoints; an RO with none stores nothing and cannot be promoted [default: headwater-NAME]",
+            "Directory for the log and checkpoints [default: headwater-NAME]\n\n\
+             An RO with none stores nothing, cannot be promoted and does not count toward the commit quorum.",
         ),
         Setting(
             "rdma",
@@ -75,20 +72,23 @@ impl Common {
         Setting(
             "checkpoint_bytes",
             "SIZE",
-            "Log growth that triggers a checkpoint, or the last checkpoint's size if that is larger",
+            "Log growth that triggers a checkpoint\n\n\
+             If the last checkpoint is larger, its size applies instead.",
         ),
         Setting(
             "log_keep_bytes",
             "SIZE",
-            "Log retained for lagging ROs and the archive; an RO further behind fetches a checkpoint\n\n\
-             The RW retains more if its checkpoints need it. With `archive`, ROs retain this much too.",
+            "Log retained for lagging ROs and the archive\n\n\
+             An RO further behind fetches a checkpoint. The RW retains more if its checkpoints need it. With \
+             `archive`, ROs retain this much too.",
         ),
         Setting(
             "archive",
             "DIR|URL|none",
-            "Backup location for checkpoints and log: an existing directory or s3://BUCKET/PREFIX\n\n\
-             Set the same on all nodes. A directory can also be a file:// URL. An RO that needs a \
-             checkpoint takes it from the archive, or from the RW if listing the archive takes over 10s.",
+            "Backup location: an existing directory or s3://BUCKET/PREFIX\n\n\
+             It receives checkpoints and log. Set the same on all nodes. A directory can also be a file:// URL. \
+             An RO that needs a checkpoint takes it from the archive, or from the RW if listing the archive takes \
+             over 10s.",
         ),
         Setting(
             "archive_every",
@@ -100,7 +100,8 @@ impl Common {
         Setting(
             "fsync",
             "on|off",
-            "Flush writes to disk; off is UNSAFE and for tests, because a host crash loses acknowledged writes",
+            "Flush writes to disk; off is UNSAFE\n\n\
+             off is for tests, because a host crash then loses acknowledged writes.",
         ),
         Setting(
             "ready_file",
@@ -111,10 +112,9 @@ impl Common {
         Setting(
             "log",
             "FILTER",
-            "Log level (off, error, warn, info, debug, trace), optionally per module: \
-             warn,headwater_wal=debug\n\n\
-             A filter that names only libraries, such as h2=debug, adds to the level info. Write \
-             off,h2=debug to replace that level.",
+            "Log level, or a filter such as warn,headwater_wal=debug\n\n\
+             The levels are off, error, warn, info, debug and trace. A filter that names only libraries, such as \
+             h2=debug, adds to the level info. Write off,h2=debug to replace that level.",
         ),
         Setting(
             "connections_max",

@@ -7,12 +7,12 @@ use std::sync::OnceLock;
 
 use clap::{Arg, ArgAction, Command};
 use headwater_protocol::text::Message;
-use headwater_settings::{Given, de};
+use headwater_settings::Given;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{ConfigError, Setting};
+use super::{ConfigError, Group, Setting};
 
 /// `HEADWATER_*` variables that are not node settings.
 const FOREIGN_VARIABLES: [&str; 5] = ["nodes", CONFIG, "shared", "user", "secret"];
@@ -72,8 +72,20 @@ pub fn load_with_sources<C: Serialize + DeserializeOwned>(
     settings: &[&[Setting]],
     defaults: &C,
 ) -> Result<(C, Given), ConfigError> {
+    load_grouped(command, args, variables, settings, &[], defaults)
+}
+
+/// Like [`load_with_sources`], and lists the settings of `groups` under their headings in `--help`.
+pub fn load_grouped<C: Serialize + DeserializeOwned>(
+    command: Command,
+    args: impl IntoIterator<Item = OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    settings: &[&[Setting]],
+    groups: &[Group],
+    defaults: &C,
+) -> Result<(C, Given), ConfigError> {
     let shown = serde_json::to_value(defaults).map_err(|error| ConfigError(error.to_string()))?;
-    let command = with_flags(command, settings, &shown);
+    let command = with_flags(command, settings, groups, &shown);
     let args = Vec::from_iter(args);
     let flags = command.clone().try_get_matches_from(&args).unwrap_or_else(|error| {
         // clap's error quotes arguments verbatim, so parse escaped copies to get an error that is safe to print.
@@ -104,7 +116,7 @@ pub fn load_with_sources<C: Serialize + DeserializeOwned>(
     Ok((given.apply(defaults)?, given))
 }
 
-/// Whether this setting's variable counts as set when it is empty. Release 0.1.0 gave two such variables an effect:
+/// Whether this setting's variable counts as set when it is empty. Release 42e1fe9 gave two such variables an effect:
 /// disabling etcd, and selecting the data directory `headwater-`.
 fn may_be_empty(key: &str) -> bool {
     key == "etcd" || key == "name" && Path::new("headwater-").is_dir()
@@ -117,15 +129,18 @@ fn read(path: &Path) -> io::Result<String> {
     headwater_settings::file::read_text(path)
 }
 
-fn with_flags(command: Command, settings: &[&[Setting]], defaults: &Value) -> Command {
-    let flags = settings.iter().copied().flatten().map(|&Setting(key, value_name, help)| {
-        let (summary, details) = help.split_at(help.find("\n\n").unwrap_or(help.len()));
-        let summary = match de::optional_text(&defaults[key]) {
-            Ok(Some(default)) => format!("{summary} [default: {default}]"),
-            _ => summary.into(),
-        };
+fn with_flags(command: Command, settings: &[&[Setting]], groups: &[Group], defaults: &Value) -> Command {
+    let grouped = groups.iter().flat_map(|group| group.keys.split(' ').map(|key| (key, group.heading)));
+    let grouped = Vec::from_iter(grouped);
+    let position = |key| grouped.iter().position(|(known, _)| *known == key);
+    let mut settings = Vec::from_iter(settings.iter().copied().flatten());
+    settings.sort_by_key(|setting| position(setting.0));
+    let flags = settings.into_iter().map(|setting @ &Setting(key, value_name, help)| {
+        let summary = setting.summary(defaults);
+        let details = help.find("\n\n").map_or("", |start| &help[start..]);
         let flag = Arg::new(key).long(key.replace('_', "-")).value_name(value_name);
-        flag.long_help(format!("{summary}{details}")).help(summary)
+        let heading = position(key).map(|index| grouped[index].1);
+        flag.help_heading(heading).long_help(format!("{summary}{details}")).help(summary)
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
     command
@@ -144,7 +159,8 @@ mod tests {
     #[test]
     fn details_are_only_in_the_long_help_and_the_man_page() {
         let settings = [Setting("size", "N", "Summary\n\nDetails")];
-        let mut command = with_flags(Command::new("node"), &[&settings], &serde_json::json!({ "size": 7 }));
+        let mut command =
+            with_flags(Command::new("node"), &[&settings], &[], &serde_json::json!({ "size": 7 }));
         let mut man = Vec::new();
         clap_mangen::Man::new(command.clone()).render(&mut man).unwrap();
         for (text, is_long) in [
@@ -154,6 +170,19 @@ mod tests {
         ] {
             assert!(text.contains("Summary [default: 7]"), "{text}");
             assert_eq!([text.contains("Details"), text.contains("Kubernetes")], [is_long; 2], "{text}");
+        }
+    }
+
+    #[test]
+    fn the_help_follows_the_groups() {
+        let settings = ["a", "b", "c", "d"].map(|key| Setting(key, "N", "Summary"));
+        let groups = [Group { heading: "First", keys: "c a" }, Group { heading: "Second", keys: "b" }];
+        let mut command = with_flags(Command::new("node"), &[&settings], &groups, &Value::Null);
+        for help in [command.render_help(), command.render_long_help()].map(|help| help.to_string()) {
+            let mut words = help.split_whitespace();
+            for expected in ["Options:", "--d", "First:", "--c", "--a", "Second:", "--b"] {
+                assert!(words.any(|word| word == expected), "{expected} is misplaced in {help}");
+            }
         }
     }
 }

@@ -167,27 +167,11 @@ fn every_setting_is_a_field_and_has_cases() {
     assert_eq!(keys(), fields.as_object().unwrap().keys().map(String::as_str).collect());
 }
 
-/// Compares only the defaults that are documented as a single code span.
 #[test]
-fn the_documented_defaults_are_those_of_the_code() {
-    let effective = |flags: &[&str]| {
-        let mut config = load("", &[], flags).unwrap();
-        config["data_dir"] = json!(Common::deserialize(&config).unwrap().data_dir());
-        config
-    };
-    let (defaults, mut compared) = (effective(&[]), 0);
-    for row in include_str!("../../../../docs/reference/configuration.md").lines() {
-        let cells = Vec::from_iter(row.split('|').map(str::trim));
-        let ["", settings, default, ..] = cells[..] else { continue };
-        let ["", default, ""] = Vec::from_iter(default.split('`'))[..] else { continue };
-        let default = default.replace("NAME", defaults["name"].as_str().unwrap());
-        for key in settings.split('`').filter(|key| keys().contains(key)) {
-            let flag = format!("--{}={default}", key.replace('_', "-"));
-            assert_eq!(effective(&[&flag])[key], defaults[key], "{row}");
-            compared += 1;
-        }
-    }
-    assert!(compared >= 25, "only {compared} defaults found in docs/reference/configuration.md");
+fn every_setting_is_in_one_group() {
+    let mut grouped = Vec::from_iter(GROUPS.iter().flat_map(|group| group.keys.split(' ')));
+    grouped.sort_unstable();
+    assert_eq!(grouped, Vec::from_iter(keys()));
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Values that are probably mistakes. They are not errors, because release 0.1.0 accepts them.
+//! Values that are probably mistakes. They are not errors, because release 42e1fe9 accepts them.
 
 use headwater_node::config::Setting;
 use headwater_settings::is_off;
 
-use super::{ALL_SETTINGS, Config};
+use super::Config;
+use super::help::ALL_SETTINGS;
 
 impl Config {
     /// Each doubtful setting, and why.

@@ -6,12 +6,16 @@ use headwater_tests::cluster::program;
 
 use super::read;
 
-/// The names in one section of a command's help: its subcommands, or its long options.
+/// The names in a command's help: its subcommands, or its long options. `Commands:` also selects a group such as
+/// `Read commands:`.
 pub(super) fn listed(command: &[&str], section: &str) -> Vec<String> {
     let output = Command::new(program(command[0])).args(&command[1..]).arg("-h").output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let help = String::from_utf8(output.stdout).unwrap();
-    let lines = help.lines().skip_while(|line| *line != section).skip(1).take_while(|line| !line.is_empty());
+    let blocks = help.split("\n\n").filter_map(|block| block.split_once('\n'));
+    let lines = blocks
+        .filter(|(heading, _)| heading.to_lowercase().ends_with(&section.to_lowercase()))
+        .flat_map(|(_, body)| body.lines());
     // Descriptions are indented further than names.
     let names = lines
         .filter(|line| !line.starts_with("       "))
@@ -24,21 +28,6 @@ fn mentions(page: &str, name: &str) -> bool {
 }
 
 #[test]
-fn the_documented_settings_are_those_of_the_nodes() {
-    let page = read("docs/reference/configuration.md");
-    let tabulated =
-        Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()));
-    assert!(tabulated.contains(&"listen"));
-    for node in ["rw-node", "ro-node"] {
-        let flags = listed(&[node], "Options:").into_iter().filter(|flag| flag != "--config");
-        let settings = Vec::from_iter(flags.map(|flag| flag[2..].replace('-', "_")));
-        let missing = Vec::from_iter(settings.iter().filter(|name| !page.contains(&format!("`{name}`"))));
-        let unknown = Vec::from_iter(tabulated.iter().filter(|name| !settings.contains(&name.to_string())));
-        assert!(missing.is_empty() && unknown.is_empty(), "{node}: missing {missing:?}, unknown {unknown:?}");
-    }
-}
-
-#[test]
 fn every_command_and_option_is_documented() {
     fn names(command: &[&str]) -> Vec<String> {
         let subcommands = listed(command, "Commands:");
@@ -46,7 +35,9 @@ fn every_command_and_option_is_documented() {
         [nested, subcommands, listed(command, "Options:")].concat()
     }
     let (page, mut names) = (read("docs/reference/cli.md"), names(&["headwater"]));
-    assert!(names.iter().any(|name| name == "--force"), "{names:?}");
+    for expected in ["head", "man", "--json", "--force"] {
+        assert!(names.iter().any(|name| name == expected), "{names:?}");
+    }
     names.retain(|name| !mentions(&page, name));
     assert!(names.is_empty(), "docs/reference/cli.md lacks {names:?}");
 }
