@@ -57,6 +57,7 @@ mod doctor;
 mod check_rdma;
 mod user;
 mod shell;
+mod command_groups;
 
 use std::io;
 use std::process::ExitCode;
@@ -194,8 +195,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let matches =
-        Cli::command().try_get_matches().unwrap_or_else(|error| arguments::escape_error(error).exit());
+    let command = command_groups::with_headings(Cli::command());
+    let matches = command.try_get_matches().unwrap_or_else(|error| arguments::escape_error(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let out = Output::new(cli.json);
     warnings::print_as_notes(out);
@@ -275,6 +276,23 @@ mod tests {
     #[test]
     fn the_command_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn help_lists_every_command_once_under_its_heading() {
+        let mut cli = command_groups::with_headings(Cli::command());
+        let help = cli.render_help().to_string();
+        for name in cli.get_subcommands().map(clap::Command::get_name) {
+            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name} in {help}");
+        }
+        let other = help.split("\n\n").find(|block| block.starts_with("Other commands:")).unwrap();
+        let names = other.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let names = Vec::from_iter(names.filter(|name| !name.is_empty()));
+        assert_eq!(
+            names,
+            ["completions", "man", "help"],
+            "add a new command to a group in command_groups.rs"
+        );
     }
 
     #[test]
