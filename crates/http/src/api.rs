@@ -14,107 +14,48 @@ mod openapi;
 mod output;
 mod precondition;
 mod query;
+mod response;
 mod route;
 mod routes;
+mod schemas;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::EXPECT;
-use axum::http::{HeaderMap, Method, Request, StatusCode};
+use axum::http::{Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
-use headwater_forward::Forwarder;
-use headwater_node::memory::{Account, Memory};
-use headwater_node::{ConnectionPermits, Current, Host, Stop, pace};
+use headwater_node::{Host, pace};
 use hyper::body::Incoming;
 
-use crate::auth::{Authenticator, Login};
-use crate::connection::{CLOSE, Peer};
+use crate::auth::{Authenticator, CLOSE};
+use crate::peer::Peer;
 pub(crate) use error::ApiError;
 use route::Route;
+pub use state::ApiOptions;
+use state::ApiState;
 
 const LINGER_MAX: Duration = Duration::from_secs(2);
 
-type Result<T> = std::result::Result<T, ApiError>;
-
-/// The settings of the data API.
-#[non_exhaustive]
-pub struct ApiOptions {
-    entry_bytes_max: usize,
-    hosts: Vec<String>,
-    origins: Vec<String>,
-}
-
-impl ApiOptions {
-    /// `hosts` are the names of `http_hosts`.
-    pub fn new<'a>(entry_bytes_max: usize, hosts: impl Iterator<Item = &'a str>) -> ApiOptions {
-        ApiOptions { entry_bytes_max, hosts: hosts.map(String::from).collect(), origins: Vec::new() }
-    }
-
-    /// Lets the web pages of `http_origins` use the API.
-    pub fn with_origins<'a>(self, origins: impl Iterator<Item = &'a str>) -> ApiOptions {
-        ApiOptions { origins: origins.map(String::from).collect(), ..self }
-    }
-}
-
-/// What all API requests of a node share.
+/// The routes, and the state that their handlers use.
 pub(crate) struct Api {
-    options: ApiOptions,
     routes: Vec<Route>,
-    authenticator: Option<Arc<Authenticator>>,
-    current: Current,
-    places: ConnectionPermits,
-    memory: Memory,
-    stop: Stop,
-    forwarder: Forwarder,
-    /// The time limit of a request that sets none.
-    pub(crate) timeout: Duration,
-}
-
-/// The sender of an admitted request.
-pub(crate) struct Caller {
-    /// `None` only if authentication is off.
-    login: Option<Login>,
-    account: Account,
-    peer: Arc<Peer>,
+    state: Arc<ApiState>,
 }
 
 impl Api {
-    pub(crate) fn new(
-        mut options: ApiOptions,
-        host: &Host,
-        authenticator: Option<Arc<Authenticator>>,
-    ) -> Api {
-        let own = host.doors.http.iter().chain([&host.address]);
-        options.hosts.extend(own.map(|address| browser::without_port(address).to_owned()));
-        Api {
-            options,
-            routes: routes::all(),
-            authenticator,
-            current: host.current.clone(),
-            places: host.places.clone(),
-            memory: host.memory().clone(),
-            stop: host.stop.clone(),
-            forwarder: Forwarder::new(host),
-            timeout: host.common.deadline,
-        }
+    pub(crate) fn new(options: ApiOptions, host: &Host, authenticator: Option<Arc<Authenticator>>) -> Api {
+        Api { routes: routes::all(), state: Arc::new(ApiState::new(options, host, authenticator)) }
     }
 
-    /// Checks who sent a request, and makes its connection a session.
-    async fn admit(&self, headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller> {
-        browser::check_origin(headers, &self.options.origins).map_err(ApiError::denied)?;
-        let login = match &self.authenticator {
-            Some(authenticator) => Some(authenticator.login(headers).await?),
-            None => {
-                browser::check_host(headers, &self.options.hosts).map(|()| None).map_err(ApiError::denied)?
-            }
-        };
-        let account = peer.start_session(&self.places, &self.memory).await?;
-        Ok(Caller { login, account, peer: peer.clone() })
+    /// The time limit of a request that sets none.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.state.timeout
     }
 
-    pub(crate) async fn respond(self: &Arc<Self>, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
-        let origin = browser::allowed_origin(request.headers(), &self.options.origins).cloned();
+    pub(crate) async fn respond(&self, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
+        let origin = browser::allowed_origin(request.headers(), &self.state.options.origins).cloned();
         let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
             // A preflight has no credentials, so it must not keep a new connection open.
             (peer.account().is_none().then_some([CLOSE]), browser::preflight(request.headers()))
@@ -128,7 +69,7 @@ impl Api {
         response
     }
 
-    async fn execute(self: &Arc<Self>, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
+    async fn execute(&self, request: Request<Incoming>, peer: &Arc<Peer>) -> Response {
         let has_key = idempotency::has_key(&request);
         let is_event_source = request.method() == Method::GET
             && events::is_event_source(request.headers())
@@ -138,7 +79,7 @@ impl Api {
             StatusCode::SERVICE_UNAVAILABLE if is_event_source => events::failed(error),
             _ => error.of_request(has_key).into_response(),
         };
-        let caller = match self.admit(request.headers(), peer).await {
+        let caller = match self.state.admit(request.headers(), peer).await {
             Ok(caller) => caller,
             Err(error) => return Box::pin(refuse(request, failed(error))).await,
         };
@@ -146,7 +87,7 @@ impl Api {
         pace().await;
         let (head, mut body) = request.into_parts();
         let awaits_response = head.headers.contains_key(EXPECT);
-        match route::dispatch(self, caller, head, &mut body).await {
+        match route::dispatch(&self.routes, &self.state, caller, head, &mut body).await {
             Ok(response) => response,
             Err(error) => {
                 if !awaits_response && error.status() != StatusCode::REQUEST_TIMEOUT {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, CONNECTION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -16,7 +16,7 @@ use headwater_security::{Principal, Users};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::connection::{CLOSE, SILENCE_MAX};
+use crate::timeouts::SILENCE_MAX;
 
 /// The size of the cache. Beyond it, the least recently used credentials are dropped.
 const CACHED_MAX: usize = 1024;
@@ -24,6 +24,9 @@ const CACHED_MAX: usize = 1024;
 /// The header of a 401 response.
 pub(crate) const CHALLENGE: (HeaderName, &str) =
     (WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#);
+
+/// An unauthenticated connection gets one response, which has this header.
+pub(crate) const CLOSE: (HeaderName, &str) = (CONNECTION, "close");
 
 /// Checks credentials against the node's users.
 pub(crate) struct Authenticator {

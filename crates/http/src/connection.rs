@@ -1,6 +1,5 @@
 //! Serves one HTTP connection, with optional TLS, timeouts and a limit on the header size.
 
-mod peer;
 mod socket;
 
 use std::convert::Infallible;
@@ -12,8 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::header::CONNECTION;
-use axum::http::{HeaderName, Request, StatusCode};
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use headwater_node::{ConnectionPermit, Sliced, Stop};
@@ -32,26 +30,19 @@ use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
 use crate::api::{Api, ApiError, refuse};
-use peer::IdleTimer;
-pub(crate) use peer::Peer;
+use crate::peer::{IdleTimer, Peer};
+use crate::timeouts::{SILENCE_MAX, STALL_MAX};
 use socket::Socket;
 
-/// The timeout of the TLS handshake, and of the wait for a request's head, until the connection is a session.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The size limit of a request's head, and of the buffers for a body.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// How long a client may make no progress with a request's body or a response.
-pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long a response may take at shutdown, once a write in flight has its result.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-
-/// An unauthenticated connection gets one response, which has this header.
-pub(crate) const CLOSE: (HeaderName, &str) = (CONNECTION, "close");
 
 /// What a listener's connections have in common.
 pub(crate) struct Connections {
     routes: TowerToHyperService<Router>,
-    api: Option<Arc<Api>>,
+    api: Option<Api>,
     tls: Option<TlsAcceptor>,
     sessions: Handle,
     /// Each session holds a receiver.
@@ -69,7 +60,7 @@ impl Connections {
     ) -> Arc<Connections> {
         Arc::new(Connections {
             routes: TowerToHyperService::new(routes),
-            api: api.map(Arc::new),
+            api,
             tls: certificate.map(|certificate| certificate.acceptor(&["http/1.1"])),
             sessions,
             open_sessions: watch::Sender::default(),
@@ -127,7 +118,7 @@ impl Connections {
             () = self.stop.stopped() => connection.as_mut().graceful_shutdown(),
             () = peer.closed() => connection.as_mut().graceful_shutdown(),
         }
-        let write_max = self.api.as_ref().map_or(Duration::ZERO, |api| api.timeout);
+        let write_max = self.api.as_ref().map_or(Duration::ZERO, Api::timeout);
         let grace = timeout(write_max, peer.writing.closed()).then(|_| sleep(SHUTDOWN_GRACE));
         tokio::select! {
             ended = connection => ended.map_err(io::Error::other),

@@ -13,7 +13,7 @@ use headwater_protocol::status::{NodeReport, ProblemKind, Role};
 use headwater_protocol::text::Message;
 use tokio::time::timeout;
 
-use crate::Node;
+use crate::node::Node;
 
 /// An RO that is further behind than it can make up for in this time is not ready.
 const READ_MAX: Duration = Duration::from_secs(1);

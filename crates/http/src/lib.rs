@@ -22,12 +22,14 @@ mod auth;
 mod compat;
 mod connection;
 mod health;
-mod lookout;
 mod metrics;
+mod node;
 mod page;
+mod peer;
+mod status_poller;
+mod timeouts;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -37,18 +39,17 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::FutureExt;
-use headwater_node::{Current, Host, Stop, accept};
-use headwater_protocol::status::NodeReport;
-use headwater_security::Identity;
+use headwater_node::{Host, accept};
 use tokio::net::TcpListener;
 
 use crate::api::Api;
 pub use crate::api::ApiOptions;
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, CLOSE};
 #[allow(deprecated)]
 pub use crate::compat::serve;
-use crate::connection::{CLOSE, Connections};
-use crate::lookout::Lookout;
+use crate::connection::Connections;
+use crate::node::Node;
+use crate::status_poller::StatusPoller;
 
 /// Keeps unauthenticated clients of this listener from taking all connection permits.
 const CONNECTIONS_MAX: usize = 256;
@@ -56,26 +57,6 @@ const CONNECTIONS_MAX: usize = 256;
 const CONNECTIONS_WITH_API_MAX: usize = 1024;
 /// Reserved permits, so that a node at `connections_max` still responds to probes.
 const PLACES_KEPT: usize = 32;
-/// How long the node may take to say how it does.
-const STATUS_MAX: Duration = Duration::from_secs(1);
-
-/// The node that is shown.
-#[derive(Clone)]
-struct Node {
-    current: Current,
-    /// Where native clients reach it.
-    address: String,
-    /// By which it is let in by the others.
-    identity: Identity,
-    stop: Stop,
-}
-
-impl Node {
-    /// What it says of itself; none while it has no role.
-    async fn status(&self) -> Option<NodeReport> {
-        self.current.report(STATUS_MAX).await
-    }
-}
 
 /// Serves HTTP until the process shuts down.
 pub fn listen(
@@ -92,8 +73,8 @@ pub fn listen(
     let authenticator = host.guard.users.clone().map(Authenticator::new).map(Arc::new);
     let most = if api.is_some() { CONNECTIONS_WITH_API_MAX } else { CONNECTIONS_MAX };
     let api = api.map(|options| Api::new(options, host, authenticator.clone()));
-    let lookout = Arc::new(Lookout::default());
-    let routes = routes(node.clone(), lookout.clone(), authenticator);
+    let poller = Arc::new(StatusPoller::default());
+    let routes = routes(node.clone(), poller.clone(), authenticator);
     let (certificate, sessions) = (host.guard.certificate.as_ref(), host.runtime.handle().clone());
     let connections = Connections::new(routes, api, certificate, sessions, node.stop.clone());
     let places = host.places.clone();
@@ -101,17 +82,17 @@ pub fn listen(
     async move {
         let serve = |stream, peer, place| connections.clone().serve(stream, peer, place);
         let accepting = accept(listener, &places, Some(most), PLACES_KEPT, &node.stop, |_| {}, serve);
-        tokio::join!(accepting, lookout.run(&node));
+        tokio::join!(accepting, poller.run(&node));
         connections.sessions_ended().await;
     }
     .boxed()
 }
 
-fn routes(node: Node, lookout: Arc<Lookout>, authenticator: Option<Arc<Authenticator>>) -> Router {
+fn routes(node: Node, poller: Arc<StatusPoller>, authenticator: Option<Arc<Authenticator>>) -> Router {
     let mut inside = Router::new()
         .route("/metrics", get(metrics))
         .with_state(node.clone())
-        .merge(page::routes(lookout, node.stop.clone()));
+        .merge(page::routes(poller, node.stop.clone()));
     if let Some(authenticator) = authenticator {
         inside = inside.route_layer(from_fn_with_state(authenticator, auth::check));
     }
@@ -132,7 +113,8 @@ async fn metrics(State(node): State<Node>) -> impl IntoResponse {
 mod tests {
     use std::fs;
 
-    use headwater_security::Users;
+    use headwater_node::{Current, Stop};
+    use headwater_security::{Identity, Users};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 

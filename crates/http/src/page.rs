@@ -19,7 +19,7 @@ use headwater_node::Stop;
 use uuid::Uuid;
 
 use crate::auth::Login;
-use crate::lookout::Lookout;
+use crate::status_poller::StatusPoller;
 
 /// These files form one JavaScript module, which also uses the helpers in `page.html`.
 const DATA_SCRIPT: &str = concat!(
@@ -37,9 +37,9 @@ static PAGE: LazyLock<String> = LazyLock::new(|| {
         .replace("/* DATA SCRIPT */", DATA_SCRIPT)
 });
 
-pub(crate) fn routes(lookout: Arc<Lookout>, stop: Stop) -> Router {
+pub(crate) fn routes(poller: Arc<StatusPoller>, stop: Stop) -> Router {
     let events = async move |login: Option<Extension<Login>>| {
-        Sse::new(events(&lookout, login.map(|login| login.0), stop.clone()))
+        Sse::new(events(&poller, login.map(|login| login.0), stop.clone()))
     };
     Router::new().route("/", get(page)).route("/events", get(events))
 }
@@ -62,11 +62,11 @@ async fn page() -> impl IntoResponse {
 
 /// The cluster's status, until the client leaves, its credentials are revoked or the node stops.
 fn events(
-    lookout: &Lookout,
+    poller: &StatusPoller,
     login: Option<Login>,
     stop: Stop,
 ) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
-    let seen = stream::unfold((lookout.watch(), login), async |(mut seen, login)| {
+    let seen = stream::unfold((poller.watch(), login), async |(mut seen, login)| {
         loop {
             seen.changed().await.ok()?;
             if let Some(login) = &login

@@ -10,11 +10,11 @@ use headwater_node::{Admitted, Gate, Operation, Origin, Read, Reply};
 use headwater_protocol::{CommitMode, Consistency, EntryMeta, Error, PackedMeta, ShardName};
 
 use super::idempotency::IdempotencyKey;
-use super::{Api, Caller};
+use super::state::{ApiState, Caller};
 
 /// A request that has arrived completely.
 pub(super) struct Call {
-    pub(super) api: Arc<Api>,
+    pub(super) api: Arc<ApiState>,
     pub(super) caller: Caller,
     pub(super) gate: Gate,
     pub(super) headers: HeaderMap,

@@ -9,11 +9,13 @@ use headwater_protocol::{Error, ErrorKind, Lsn, Seqno};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::output::{JSON, response};
+use super::response::{JSON, response};
 use crate::auth::{CHALLENGE, Rejection};
 
 /// A message can quote the request, and its memory is not charged.
 const MESSAGE_CHARS_MAX: usize = 1500;
+
+pub(super) type Result<T> = std::result::Result<T, ApiError>;
 
 /// A failed request.
 #[derive(Serialize, JsonSchema)]

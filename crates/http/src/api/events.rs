@@ -21,9 +21,10 @@ use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
 use super::call::{Call, Metas};
-use super::openapi::Schemas;
-use super::output::{Buffer, Encoded, Encoder, Output, response};
-use super::{ApiError, Result};
+use super::error::{ApiError, Result};
+use super::output::{Buffer, Encoded, Encoder, Output};
+use super::response::response;
+use super::schemas::Schemas;
 
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const EVENT_STREAM: &str = "text/event-stream";

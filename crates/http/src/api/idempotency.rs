@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Request};
 use axum::response::{IntoResponse, Response};
 use headwater_protocol::request_id::{CHOSEN_BYTES_MAX, RequestId};
 
-use super::{ApiError, Result};
+use super::error::{ApiError, Result};
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const UNSUPPORTED: HeaderName = HeaderName::from_static("idempotency-key-unsupported");

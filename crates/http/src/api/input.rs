@@ -12,10 +12,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::openapi::Schemas;
-use super::output::{INLINE_BYTES_MAX, JSON, RAW, raw_media};
-use super::{ApiError, Result};
-use crate::connection::STALL_MAX;
+use super::error::{ApiError, Result};
+use super::output::INLINE_BYTES_MAX;
+use super::response::{JSON, RAW};
+use super::schemas::{Schemas, raw_media};
+use crate::timeouts::STALL_MAX;
 
 /// What a JSON document may have besides escaped data: the names of 10,000 heads, or the syntax of a full commit.
 const SYNTAX_BYTES_MAX: usize = 12 << 20;

@@ -3,17 +3,15 @@
 use axum::http::HeaderName;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use headwater_json::GapJson;
-use schemars::generate::SchemaSettings;
-use schemars::transform::{RecursiveTransform, Transform};
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::JsonSchema;
 use serde_json::{Value, json};
 
-use super::ApiError;
+use super::error::ApiError;
 use super::idempotency::IDEMPOTENCY_KEY;
-use super::input::Input;
-use super::output::{JSON, Output};
-use super::query::Common;
-use super::route::{Kind, Route, SHARD};
+use super::query::{Common, Kind};
+use super::response::JSON;
+use super::route::{Route, SHARD};
+use super::schemas::{Schemas, bounded};
 
 const ERRORS: [(&str, &str); 13] = [
     ("400", "The request is invalid."),
@@ -31,32 +29,11 @@ const ERRORS: [(&str, &str); 13] = [
     ("507", "The disk or the memory is full."),
 ];
 
-/// Collects the named schemas. No named type is used in both directions.
-pub(super) struct Schemas {
-    requests: SchemaGenerator,
-    responses: SchemaGenerator,
-}
-
-impl Schemas {
-    pub(super) fn request<T: JsonSchema>(&mut self) -> Value {
-        bounded(self.requests.subschema_for::<T>())
-    }
-
-    pub(super) fn response<T: JsonSchema>(&mut self) -> Value {
-        self.responses.subschema_for::<T>().to_value()
-    }
-}
-
 pub(super) fn document(routes: &[Route], has_users: bool) -> Value {
-    let settings = SchemaSettings::draft2020_12()
-        .with(|settings| settings.definitions_path = "/components/schemas".into());
-    let mut schemas = Schemas {
-        requests: settings.clone().for_deserialize().with_transform(RecursiveTransform(bound_integer)).into(),
-        responses: settings.for_serialize().into(),
-    };
+    let mut schemas = Schemas::new();
     let (mut paths, mut errors) = (json!({}), json!({}));
     for route in routes {
-        paths[route.path][route.method.as_str().to_lowercase()] = (route.describe)(route, &mut schemas);
+        paths[route.path][route.method.as_str().to_lowercase()] = operation(route, &mut schemas);
     }
     for (status, description) in ERRORS {
         errors[status] = json!({ "description": description, "content": { JSON: { "schema": schemas.response::<ApiError>() } } });
@@ -82,10 +59,9 @@ pub(super) fn document(routes: &[Route], has_users: bool) -> Value {
     })
 }
 
-/// Describes a route with the query `Q`, the body `I` and the result `O`.
-pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schemas: &mut Schemas) -> Value {
+fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let [own, common] =
-        [Q::json_schema, Common::json_schema].map(|schema| bounded(schema(&mut schemas.requests)));
+        [route.query_schema, Common::json_schema].map(|schema| bounded(schema(&mut schemas.requests)));
     let mut parameters = Vec::new();
     if route.path.ends_with(SHARD) {
         let schema = schemas.request::<headwater_json::Name>();
@@ -97,7 +73,7 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
     parameters.extend(route.headers.iter().map(|(name, description)| {
         json!({ "name": name.as_str(), "in": "header", "description": description, "schema": header(name, route.kind) })
     }));
-    let mut responses = O::describe(schemas);
+    let mut responses = (route.describe_output)(schemas);
     if let Some(stream) = responses["200"]["content"].get_mut("text/event-stream") {
         stream["schema"] = event(stream["x-message"].clone(), schemas);
     }
@@ -107,12 +83,12 @@ pub(super) fn operation<Q: JsonSchema, I: Input, O: Output>(route: &Route, schem
         responses[status] = json!({ "$ref": format!("#/components/responses/{status}") });
     }
     let mut operation = json!({
-        "operationId": Q::schema_name(),
+        "operationId": route.name,
         "description": own["description"],
         "parameters": parameters,
         "responses": responses,
     });
-    if let Some(body) = I::describe(schemas) {
+    if let Some(body) = (route.describe_input)(schemas) {
         operation["requestBody"] = body;
     }
     operation
@@ -147,22 +123,6 @@ fn header(name: &HeaderName, kind: Kind) -> Value {
     } else {
         json!({ "type": "string" })
     }
-}
-
-/// A generator transforms only its named schemas, so an inline one needs this.
-fn bounded(mut schema: Schema) -> Value {
-    RecursiveTransform(bound_integer).transform(&mut schema);
-    schema.to_value()
-}
-
-/// Validators ignore the formats of unsigned integers.
-fn bound_integer(schema: &mut Schema) {
-    let maximum = match schema.get("format").and_then(Value::as_str) {
-        Some("uint32") => u32::MAX.into(),
-        Some("uint64") => u64::MAX,
-        _ => return,
-    };
-    schema.ensure_object().entry("maximum").or_insert(maximum.into());
 }
 
 fn query_parameter(query: &Value, name: &str) -> Value {

@@ -5,8 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderName, HeaderValue};
+use axum::http::header::{CONTENT_LENGTH, ETAG};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -18,11 +17,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::chunks::{CHUNK_BYTES, Chunks, Deferred, write_json};
-use super::openapi::Schemas;
-use super::{ApiError, Result};
-
-pub(super) const JSON: &str = "application/json";
-pub(super) const RAW: &str = "application/octet-stream";
+use super::error::{ApiError, Result};
+use super::response::{JSON, response};
+use super::schemas::Schemas;
 
 /// Encoding or parsing more JSON takes longer than a slice (C3).
 pub(super) const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -33,29 +30,12 @@ const CHUNKS_BYTES: usize = 2 * CHUNK_BYTES;
 /// A connection's basic charge covers a response of this size.
 const UNCHARGED_BYTES: usize = 4 << 10;
 
-/// The OpenAPI media type of raw data.
-pub(super) fn raw_media() -> Value {
-    json!({ "schema": { "type": "string", "format": "binary" } })
-}
-
 /// The result of a handler.
 pub(super) trait Output: Send + 'static {
     fn respond(self, encoder: &Encoder) -> impl Future<Output = Result<Response>> + Send;
 
     /// Its OpenAPI responses, by status.
     fn describe(schemas: &mut Schemas) -> Value;
-}
-
-/// A response with the headers that all have. P2: a browser neither runs it nor passes it to another origin.
-pub(super) fn response(content_type: &'static str, body: impl Into<Body>) -> Response {
-    const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
-    let mut response = Response::new(body.into());
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
-    headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
-    headers.insert(RESOURCE_POLICY, const { HeaderValue::from_static("same-origin") });
-    response
 }
 
 /// Adds the `ETag` of a shard with this head.

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, HeaderName};
 use headwater_protocol::Seqno;
 use headwater_protocol::shard_write::Precondition;
 
-use super::{ApiError, Result};
+use super::error::{ApiError, Result};
 
 /// The value of one of the two headers.
 pub(super) enum Tags {

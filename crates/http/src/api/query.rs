@@ -10,10 +10,18 @@ use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
 
-use super::route::Kind;
-use super::{ApiError, Result};
+use super::error::{ApiError, Result};
 
 const TIMEOUT_MS_MAX: u32 = 600_000;
+
+/// What a route does with the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Read,
+    Write,
+    /// It does not use the log.
+    Static,
+}
 
 /// The parameters that several routes have. [`Common::names`] says which.
 #[derive(Default, Deserialize, JsonSchema)]

@@ -1,5 +1,6 @@
 //! Finds a request's route, and connects a typed handler to HTTP.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,17 +14,19 @@ use futures_util::future::BoxFuture;
 use headwater_node::Gate;
 use headwater_protocol::ShardName;
 use hyper::body::{Body, Incoming};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::call::Call;
+use super::error::{ApiError, Result};
 use super::events::LAST_EVENT_ID;
 use super::idempotency::{IDEMPOTENCY_KEY, IdempotencyKey};
 use super::input::Input;
-use super::openapi::{self, Schemas};
 use super::output::{Encoder, Output};
-use super::{Api, ApiError, Caller, Result, query};
+use super::query::{self, Kind};
+use super::schemas::Schemas;
+use super::state::{ApiState, Caller};
 
 /// The end of a path that names a shard. It matches the rest of the path, including slashes.
 pub(super) const SHARD: &str = "{shard}";
@@ -32,16 +35,8 @@ pub(super) const SHARD: &str = "{shard}";
 static BINDING_HEADERS: [HeaderName; 5] =
     [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, CONTENT_ENCODING, CONTENT_RANGE];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Read,
-    Write,
-    /// It does not use the log.
-    Static,
-}
-
 type Handler = dyn for<'a> Fn(
-        &'a Arc<Api>,
+        &'a Arc<ApiState>,
         Caller,
         Parts,
         Option<ShardName>,
@@ -56,7 +51,11 @@ pub(super) struct Route {
     pub(super) kind: Kind,
     /// The request headers that it implements, each with a description.
     pub(super) headers: Vec<(HeaderName, &'static str)>,
-    pub(super) describe: fn(&Route, &mut Schemas) -> Value,
+    /// The name of its operation in the OpenAPI document.
+    pub(super) name: Cow<'static, str>,
+    pub(super) query_schema: fn(&mut SchemaGenerator) -> Schema,
+    pub(super) describe_input: fn(&mut Schemas) -> Option<Value>,
+    pub(super) describe_output: fn(&mut Schemas) -> Value,
     handler: Box<Handler>,
 }
 
@@ -113,7 +112,17 @@ impl Route {
             "A unique id for this write, of up to 255 ASCII characters. A repetition returns the first result.",
         );
         let headers = Vec::from_iter((kind == Kind::Write).then_some(key));
-        Route { method, path, kind, headers, describe: openapi::operation::<Q, I, O>, handler }
+        Route {
+            method,
+            path,
+            kind,
+            headers,
+            name: Q::schema_name(),
+            query_schema: Q::json_schema,
+            describe_input: I::describe,
+            describe_output: O::describe,
+            handler,
+        }
     }
 
     pub(super) fn header(mut self, header: (HeaderName, &'static str)) -> Route {
@@ -136,12 +145,13 @@ impl Route {
 }
 
 pub(super) async fn dispatch(
-    api: &Arc<Api>,
+    routes: &[Route],
+    api: &Arc<ApiState>,
     caller: Caller,
     head: Parts,
     body: &mut Incoming,
 ) -> Result<Response> {
-    let (route, shard) = find(&api.routes, &head)?;
+    let (route, shard) = find(routes, &head)?;
     let is_unsupported = |name: &&HeaderName| {
         BINDING_HEADERS.contains(name) && route.headers.iter().all(|(known, _)| known != *name)
     };

@@ -1,6 +1,7 @@
 //! The routes of the API.
 
 mod feed;
+mod fields;
 mod head;
 mod reads;
 mod retention;
@@ -9,18 +10,17 @@ mod writes;
 
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderName, Method};
-use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
-use headwater_protocol::response::Reflects;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::call::Call;
+use super::error::Result;
 use super::events::LAST_EVENT_ID;
+use super::openapi;
 use super::output::{INLINE_BYTES_MAX, Json};
-use super::route::Kind::{Read, Static, Write};
+use super::query::Kind::{Read, Static, Write};
 use super::route::Route;
-use super::{ApiError, Result, openapi};
 
 const IF_HEAD: (HeaderName, &str) = (IF_MATCH, "Only if the head has one of these ETags; `*` for any head.");
 const IF_ABSENT: (HeaderName, &str) = (IF_NONE_MATCH, "`*`: only if the shard has no head.");
@@ -50,34 +50,6 @@ pub(super) fn all() -> Vec<Route> {
     ]
 }
 
-#[derive(Serialize, JsonSchema)]
-struct ReadState {
-    /// The LSN that the read reflects. A read with `consistency=at-least:LSN` sees no less, on any node.
-    lsn: u64,
-    /// How the node met the consistency level.
-    served: &'static str,
-}
-
-impl From<Reflects> for ReadState {
-    fn from(reflects: Reflects) -> ReadState {
-        ReadState { lsn: reflects.lsn.get(), served: reflects.served.name() }
-    }
-}
-
-fn prefix(prefix: String) -> Result<String> {
-    if prefix.len() > SHARD_NAME_BYTES_MAX {
-        return Err(ApiError::invalid(format!(
-            "a prefix has at most {SHARD_NAME_BYTES_MAX} bytes, not {}",
-            prefix.len()
-        )));
-    }
-    Ok(prefix)
-}
-
-fn yes() -> bool {
-    true
-}
-
 /// Returns this document.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -89,6 +61,6 @@ struct OpenApi(#[schemars(with = "serde_json::Map<String, Value>")] Value);
 async fn describe(Call { api, .. }: Call, _: GetOpenApi, (): ()) -> Result<Json<OpenApi>> {
     // Generating it takes longer than a slice.
     Ok(Json::new(INLINE_BYTES_MAX + 1, move |_| {
-        OpenApi(openapi::document(&api.routes, api.authenticator.is_some()))
+        OpenApi(openapi::document(&all(), api.authenticator.is_some()))
     }))
 }

@@ -13,7 +13,7 @@ use headwater_security::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::Peer;
+use crate::peer::Peer;
 
 pub(super) struct Socket {
     /// Set once the session threads' runtime drives the socket.

@@ -6,16 +6,17 @@ use headwater_client::{FeedBatch, FeedPosition, FeedStart, Lsn};
 use headwater_json::{ChangeJson, GapJson};
 use headwater_node::{Operation, Reply};
 use headwater_protocol::formats::FEED_PREFIXES;
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::yes;
+use super::fields::{self, yes};
 use crate::api::call::Call;
+use crate::api::error::{ApiError, Result};
 use crate::api::events::{Events, Producer, last_event_id, write_event};
 use crate::api::output::{Buffer, ITEM_BYTES, estimate};
-use crate::api::{ApiError, Result};
 
 /// Streams the changes of all shards with a prefix, in commit order. By default it starts with the oldest.
 #[derive(Deserialize, JsonSchema)]
@@ -23,7 +24,7 @@ use crate::api::{ApiError, Result};
 pub(super) struct Feed {
     /// The prefix of the names; empty for all that the user can access.
     #[serde(default)]
-    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
+    #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// Start after this position: an event's id.
     #[schemars(with = "Option<String>", pattern("^([0-9a-f]{2})+$"))]
@@ -73,7 +74,7 @@ pub(super) async fn feed(call: Call, query: Feed, (): ()) -> Result<Events<Chang
     let start = last_event_id(&call)?.map_or(query.start()?, FeedStart::After);
     start.check_prefix(&query.prefix)?;
     let operation = Operation::Feed {
-        prefix: super::prefix(query.prefix.clone())?.into(),
+        prefix: fields::prefix(query.prefix.clone())?.into(),
         start: start.into(),
         consistency: call.consistency,
     };

@@ -11,13 +11,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::ReadState;
+use super::fields::ReadState;
 use crate::api::call::Call;
 use crate::api::chunks::Deferred;
-use crate::api::openapi::Schemas;
-use crate::api::output::{Encoder, JSON, Json, Output, RAW, Tagged, estimate, raw_media, response, tagged};
+use crate::api::error::{ApiError, Result};
+use crate::api::output::{Encoder, Json, Output, Tagged, estimate, tagged};
 use crate::api::precondition::Tags;
-use crate::api::{ApiError, Result};
+use crate::api::response::{JSON, RAW, response};
+use crate::api::schemas::{Schemas, raw_media};
 
 /// Returns a shard's newest entry, or only its data with `Accept: application/octet-stream`.
 #[derive(Deserialize, JsonSchema)]

@@ -4,16 +4,16 @@ use std::num::NonZero;
 
 use headwater_json::{EntryJson, HeadJson, Name, SeqnoJson, ShardJson};
 use headwater_node::{Read, Reply};
-use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX};
+use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Seqno, ShardInfo, ShardName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ReadState, yes};
+use super::fields::{self, ReadState, yes};
 use crate::api::call::Call;
+use crate::api::error::{ApiError, Result};
 use crate::api::input::Document;
 use crate::api::output::{Json, estimate};
-use crate::api::{ApiError, Result};
 
 const LIMIT: u32 = 1000;
 
@@ -70,7 +70,7 @@ pub(super) async fn scan(call: Call, query: Scan, (): ()) -> Result<Json<Entries
 pub(super) struct ListShards {
     /// Only names with this prefix.
     #[serde(default)]
-    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
+    #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// Only names after this one: the last of the previous page.
     #[serde(default)]
@@ -94,7 +94,7 @@ pub(super) struct Shards {
 pub(super) async fn list(call: Call, query: ListShards, (): ()) -> Result<Json<Shards>> {
     let ListShards { prefix, after, limit, deleted: with_deleted } = query;
     let read = Read::List {
-        prefix: super::prefix(prefix)?.into(),
+        prefix: fields::prefix(prefix)?.into(),
         after,
         limit: limit.map_or(LIMIT, NonZero::get),
         with_deleted,

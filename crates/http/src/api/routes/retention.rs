@@ -3,14 +3,15 @@
 use headwater_client::{Outcome, RetentionPolicy};
 use headwater_node::reserved::policies::PolicyChange;
 use headwater_node::{Read, Reply, Write};
+use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::ReadState;
+use super::fields::{self, ReadState};
 use crate::api::call::Call;
+use crate::api::error::{ApiError, Result};
 use crate::api::input::Document;
 use crate::api::output::{Json, estimate};
-use crate::api::{ApiError, Result};
 
 /// Limits for each shard with a prefix. Only the policy with the longest matching prefix applies.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -18,7 +19,7 @@ use crate::api::{ApiError, Result};
 #[schemars(inline)]
 pub(super) struct Policy {
     /// The prefix of the names; empty for all.
-    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
+    #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
     prefix: String,
     /// The number of entries to keep.
     #[schemars(range(min = 1))]
@@ -76,7 +77,7 @@ pub(super) struct SetRetention {}
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveRetention {
     /// The policy's exact prefix.
-    #[schemars(length(max = super::SHARD_NAME_BYTES_MAX))]
+    #[schemars(length(max = SHARD_NAME_BYTES_MAX))]
     prefix: String,
 }
 
@@ -100,7 +101,7 @@ pub(super) async fn set(
 }
 
 pub(super) async fn remove(call: Call, query: RemoveRetention, (): ()) -> Result<Json<Changed>> {
-    change(&call, PolicyChange::remove(super::prefix(query.prefix)?)).await
+    change(&call, PolicyChange::remove(fields::prefix(query.prefix)?)).await
 }
 
 async fn change(call: &Call, change: PolicyChange) -> Result<Json<Changed>> {

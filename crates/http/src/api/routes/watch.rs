@@ -11,11 +11,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::yes;
+use super::fields::yes;
 use crate::api::call::Call;
+use crate::api::error::{ApiError, Result};
 use crate::api::events::{Events, Producer, last_event_id, write_event};
 use crate::api::output::{Buffer, ITEM_BYTES, estimate};
-use crate::api::{ApiError, Result};
 
 /// Streams a shard's entries in order, until the shard is deleted.
 #[derive(Deserialize, JsonSchema)]

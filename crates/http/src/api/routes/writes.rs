@@ -11,9 +11,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::call::Call;
+use crate::api::error::{ApiError, Result};
 use crate::api::input::Document;
 use crate::api::output::{Json, Tagged, estimate};
-use crate::api::{ApiError, Result, precondition};
+use crate::api::precondition;
 
 /// Appends the body to a shard, which is created if it was never written. With `If-Match`, this is a compare-and-set.
 #[derive(Deserialize, JsonSchema)]

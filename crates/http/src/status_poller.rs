@@ -10,20 +10,19 @@ use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use crate::Node;
+use crate::node::Node;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long all nodes together may take to answer.
 const ANSWERS_MAX: Duration = Duration::from_secs(2);
 /// How long a node is shown that is gone, and that no other speaks of any more.
 const REMEMBERED_MS: u64 = 5 * 60 * 1000;
 
-/// What is seen, and who wants to see it.
+/// The cluster status poller: the latest status, and its viewers.
 #[derive(Default)]
-pub(crate) struct Lookout {
+pub(crate) struct StatusPoller {
     seen: watch::Sender<Arc<str>>,
-    /// Somebody has come to look.
-    came: Notify,
+    viewer_arrived: Notify,
 }
 
 /// The cluster at one time.
@@ -31,7 +30,7 @@ pub(crate) struct Lookout {
 struct View<'a> {
     /// When, ms since 1970.
     at_ms: u64,
-    /// Where native clients reach the node that looks.
+    /// Where native clients reach the polling node.
     by: &'a str,
     nodes: Vec<&'a Seen>,
     problems: Vec<Problem>,
@@ -43,37 +42,37 @@ struct Seen {
     address: String,
     /// What it said of itself last.
     status: Option<Box<NodeReport>>,
-    /// Since when it does not answer, as far as was looked; ms since 1970.
+    /// Since when it does not answer, as far as the polls show; ms since 1970.
     silent_since_ms: Option<u64>,
     /// Why it does not.
     error: String,
 }
 
-impl Lookout {
+impl StatusPoller {
     /// What is seen from now on, as JSON; empty at first.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<str>> {
         let mut seen = self.seen.subscribe();
         seen.mark_changed();
-        self.came.notify_one();
+        self.viewer_arrived.notify_one();
         seen
     }
 
-    /// Looks while somebody watches, until the node stops.
+    /// Polls while there is a viewer, until the node stops.
     pub(crate) async fn run(&self, node: &Node) {
         loop {
             tokio::select! {
-                () = self.came.notified() => {}
+                () = self.viewer_arrived.notified() => {}
                 () = node.stop.stopped() => return,
             }
             tokio::select! {
-                () = self.look(node) => {}
+                () = self.poll(node) => {}
                 () = node.stop.stopped() => return,
             }
             self.seen.send_replace(Arc::default());
         }
     }
 
-    async fn look(&self, node: &Node) {
+    async fn poll(&self, node: &Node) {
         let options = Options {
             nodes: vec![node.address.clone()],
             identity: node.identity.clone(),
@@ -82,7 +81,7 @@ impl Lookout {
         };
         let client = Client::of(options);
         let mut nodes = BTreeMap::new();
-        let mut second = tokio::time::interval(LOOK_EVERY);
+        let mut second = tokio::time::interval(POLL_INTERVAL);
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.seen.receiver_count() > 0 {
             second.tick().await;

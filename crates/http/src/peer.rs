@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// Invariant: a connection with an account holds a shared permit, so sessions leave the reserved ones to probes.
 pub(crate) struct Peer {
-    pub(super) address: SocketAddr,
+    pub(crate) address: SocketAddr,
     place: Mutex<ConnectionPermit>,
     account: OnceLock<Account>,
     /// Whether the session threads run the connection.
@@ -28,7 +28,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(address: SocketAddr, place: ConnectionPermit) -> Peer {
+    pub(crate) fn new(address: SocketAddr, place: ConnectionPermit) -> Peer {
         Peer {
             address,
             place: place.into(),
@@ -60,7 +60,7 @@ impl Peer {
     }
 
     /// Completes when the node closes the session. Poll it after the connection, which is what starts the session.
-    pub(super) async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         poll_fn(|_| self.account().map_or(Poll::Pending, Poll::Ready)).await.closed().await;
     }
 
@@ -68,18 +68,18 @@ impl Peer {
         self.account.get()
     }
 
-    pub(super) fn has_moved(&self) -> bool {
+    pub(crate) fn has_moved(&self) -> bool {
         self.has_moved.load(Relaxed)
     }
 
-    pub(super) fn set_moved(&self) {
+    pub(crate) fn set_moved(&self) {
         self.has_moved.store(true, Relaxed);
     }
 }
 
 /// Times the wait for a request, except in a session. If the node closed an idle connection just as its client sent a
 /// write, the outcome would be unknown.
-pub(super) struct IdleTimer(pub(super) Arc<Peer>);
+pub(crate) struct IdleTimer(pub(crate) Arc<Peer>);
 
 impl Timer for IdleTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
