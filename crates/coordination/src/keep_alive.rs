@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::clock::Validity;
-use crate::eviction::LOST_LEASE;
+use crate::preemption::LOST_LEASE;
 use crate::record::{Keys, from_kv};
 use crate::scope::Snapshot;
 use crate::{Boottime, Coordinator, Error, Holder};
@@ -35,7 +35,7 @@ pub(crate) struct Claim {
     pub(crate) epoch_min: Epoch,
     pub(crate) lease: i64,
     pub(crate) keys: Keys,
-    /// The leases of evicted holders that may still serve.
+    /// The leases of preempted holders that may still serve.
     pub(crate) unfenced: Vec<i64>,
     pub(crate) floor: Option<ElectionFloor>,
 }
@@ -130,7 +130,7 @@ impl KeepAlive {
                 command = self.commands.recv(), if writes.is_empty() => match command {
                     Some(Command::SetEpoch(epoch, result)) => {
                         self.claim.holder.epoch = epoch;
-                        // `replace` has waited out the evicted leases, and its caller a lost one (`Previous::None`).
+                        // `replace` has waited out the preempted leases, and its caller a lost one (`Previous::None`).
                         self.claim.unfenced.clear();
                         self.claim.epoch_min = self.claim.epoch_min.max(epoch);
                         // If `rw` is no longer its own, the next renewal notices.

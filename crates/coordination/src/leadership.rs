@@ -8,8 +8,8 @@ use tracing::info;
 
 use crate::clock::Validity;
 use crate::etcd::Task;
-use crate::eviction::LOST_LEASE;
 use crate::keep_alive::{Claim, Command, KeepAlive};
+use crate::preemption::LOST_LEASE;
 use crate::record::from_kv;
 use crate::scope::Snapshot;
 use crate::{Boottime, Coordinator, Error, Holder, Holding, NotAcquired, Previous};
@@ -45,25 +45,25 @@ impl Coordinator {
     }
 
     /// Like [`Coordinator::acquire`], but also takes `rw` from `holding`, atomically and only if that is still the
-    /// current one. Returns once the evicted holder has stopped: after its next renewal, or at most a TTL.
+    /// current one. Returns once the preempted holder has stopped: after its next renewal, or at most a TTL.
     pub async fn replace(&self, holding: &Holding, candidate: Holder) -> Result<Leadership, NotAcquired> {
         self.take(candidate, Some(holding)).await
     }
 
-    async fn take(&self, candidate: Holder, evict: Option<&Holding>) -> Result<Leadership, NotAcquired> {
-        let evicted = evict.map(|holding| holding.lease);
+    async fn take(&self, candidate: Holder, preempt: Option<&Holding>) -> Result<Leadership, NotAcquired> {
+        let preempted = preempt.map(|holding| holding.lease);
         loop {
             let snapshot = self.snapshot().await?;
-            if let Some(rw) = snapshot.leader_keys().find(|rw| Some(rw.lease()) != evicted) {
+            if let Some(rw) = snapshot.leader_keys().find(|rw| Some(rw.lease()) != preempted) {
                 return Err(NotAcquired::Held(from_kv(rw)?));
             }
             let predecessor = snapshot.last()?;
             let previous = predecessor.as_ref().map_or(Previous::None, |last| Previous::Epoch(last.epoch));
             let (sent, lease) = self.etcd.grant().await?;
             let (holder, keys) = (candidate.clone(), snapshot.keys().clone());
-            let evict = evict.filter(|_| snapshot.leader_keys().next().is_some());
-            let evicted_leases = evict.map(|holding| holding.unfenced.clone()).unwrap_or_default();
-            let mut unfenced = evicted_leases.clone();
+            let preempt = preempt.filter(|_| snapshot.leader_keys().next().is_some());
+            let preempted_leases = preempt.map(|holding| holding.unfenced.clone()).unwrap_or_default();
+            let mut unfenced = preempted_leases.clone();
             unfenced.extend(predecessor.is_none().then_some(LOST_LEASE));
             let claim = Claim {
                 holder,
@@ -78,7 +78,7 @@ impl Coordinator {
                 let (Holder { name, address, .. }, key) = (&candidate, &claim.keys.rw);
                 info!(target: LOG_TARGET, name, address, key, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
                 let acquired = self.start_keep_alive(claim, previous, predecessor, sent);
-                self.await_fencing(&evicted_leases, lease, &acquired).await;
+                self.await_fencing(&preempted_leases, lease, &acquired).await;
                 return Ok(acquired);
             }
         }

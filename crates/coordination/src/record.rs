@@ -60,7 +60,7 @@ pub(crate) struct Tagged<T> {
     pub(crate) value: T,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<Uuid>,
-    /// In `rw`: the leases of evicted holders that may still serve.
+    /// In `rw`: the leases of preempted holders that may still serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unfenced: Vec<i64>,
 }

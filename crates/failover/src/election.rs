@@ -3,7 +3,7 @@
 //! The key only selects the node that attempts a promotion. The promotion still checks the quorum and the
 //! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
 
-mod eviction;
+mod preemption;
 mod handover;
 mod stall;
 
@@ -14,10 +14,12 @@ use headwater_protocol::{Epoch, LastRecord, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
+#[allow(deprecated)]
+pub use crate::compat::{may_evict, promoted_may_evict};
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::{NodeRole, NodeView};
-pub use eviction::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
 pub use handover::{Departure, Handover, NoHandover};
+pub use preemption::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
 
 /// An RO starts its promotion this long after the leader lease ends, plus as long per better ranked node.
 pub const RANK_DELAY: Duration = Duration::from_millis(300);
@@ -184,9 +186,9 @@ impl Elector {
         let request_for = |better: Option<&NodeView>| {
             let mut request =
                 Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
-            // An RW that is being evicted may return as an RO, with records that it could not commit.
-            let evicted = nodes.iter().filter(|node| node.role == NodeRole::Rw);
-            request.unfit = unfit.iter().copied().chain(evicted).map(|node| node.address.clone()).collect();
+            // An RW that is being preempted may return as an RO, with records that it could not commit.
+            let preempted = nodes.iter().filter(|node| node.role == NodeRole::Rw);
+            request.unfit = unfit.iter().copied().chain(preempted).map(|node| node.address.clone()).collect();
             request.on_behalf = better.is_some();
             request.floor = self.floor;
             request

@@ -33,7 +33,7 @@ pub fn step_down_in(
 }
 
 /// From when a promoted node waits for the previous epoch's leases. The previous RW may have renewed them until it
-/// lost the key: a forced promotion leaves it ROs, and an eviction leaves no margin.
+/// lost the key: a forced promotion leaves it ROs, and a preemption leaves no margin.
 pub fn lease_wait_start<T: Ord>(promised: T, previous_holder_fenced: T) -> T {
     promised.max(previous_holder_fenced)
 }

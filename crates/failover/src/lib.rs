@@ -18,6 +18,7 @@
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
 pub mod commit_mode;
+mod compat;
 pub mod election;
 pub mod floor;
 pub mod leader_lease;

@@ -11,7 +11,7 @@
 //! connection gets one response. With a certificate, plain HTTP is served only to the node's own host.
 //!
 //! A connection is closed if its TLS handshake, or the wait for a request, takes 5 seconds. Their number is limited,
-//! and a new one evicts the oldest, so idle connections cannot block probes. They count toward
+//! and a new one sheds the oldest, so idle connections cannot block probes. They count toward
 //! `connections_max`, with 32 more permits reserved for this listener.
 //!
 //! At its first authenticated API request, a connection becomes a session like a native client's: it moves to the

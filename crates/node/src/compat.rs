@@ -34,6 +34,14 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
     crate::unblock(work).await
 }
 
+impl Account {
+    #[deprecated(note = "use `until_shed`")]
+    #[doc(hidden)]
+    pub async fn evicted(&self, has_unread: bool) -> Error {
+        self.until_shed(has_unread).await
+    }
+}
+
 impl Memory {
     /// A charge of zero bytes, on an account of its own.
     #[deprecated(note = "the node uses `Memory::account`")]

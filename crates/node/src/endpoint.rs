@@ -124,7 +124,7 @@ async fn open(
 /// Serves each connection in its own task until `stop`, then waits for the tasks, which must observe `stop` themselves.
 ///
 /// A connection holds a permit from `permits`, or one of the `reserved` permits of this listener. `on_count`
-/// receives the number of connections whenever it changes. With a limit of `connections_max`, a new connection evicts
+/// receives the number of connections whenever it changes. With a limit of `connections_max`, a new connection sheds
 /// the oldest, so that idle clients cannot lock others out.
 pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
@@ -137,7 +137,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 ) {
     let reserved = Arc::new(Semaphore::new(reserved));
     let mut sessions = JoinSet::new();
-    // The sessions that can be evicted.
+    // The sessions that can be shed.
     let mut oldest = VecDeque::new();
     while let Some((stream, peer)) = next_connection(&listener, &mut sessions, stop, &on_count).await {
         oldest.retain(|(_, session): &(_, AbortHandle)| !session.is_finished());
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listener_at_its_limit_evicts_its_oldest_connection() {
+    async fn a_listener_at_its_limit_sheds_its_oldest_connection() {
         let permits = ConnectionPermits::new(3, Current::default());
         let (one, other) = (open(&permits, Some(2), 1).await, open(&permits, None, 0).await);
         let (mut first, mut second) = (connect(one).await.unwrap(), connect(one).await.unwrap());

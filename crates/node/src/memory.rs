@@ -88,7 +88,7 @@ struct Shared {
     in_kernel: AtomicU64,
     open: clients::Open,
     waiting: clients::Waiting,
-    evictable: clients::Evictable,
+    sheddable: clients::Sheddable,
     feeds: Arc<feed_pool::Pool>,
     reclaimer: Reclaimer,
     /// When a write was last rejected, and the stored bytes at that time.

@@ -24,7 +24,7 @@ use crate::rows::RESULT_BYTES;
 use crate::session::{Run, Session};
 use crate::statement::{Access, Statement};
 use crate::store::Store;
-use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire, eviction};
+use crate::wire::{FAREWELL_MAX, Incoming, OUT_BYTES, Wire, shed_error};
 use extended::Portal;
 use output::{described, tag_of};
 
@@ -75,7 +75,7 @@ pub(crate) async fn run(wire: Wire, session: Session) -> io::Result<()> {
     match ended {
         Ok(None) => Ok(()),
         Ok(Some(why)) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
-        Err(error) => match eviction(&error) {
+        Err(error) => match shed_error(&error) {
             Some(why) => Box::pin(connection.wire.end(why, FAREWELL_MAX)).await,
             None => Err(error),
         },

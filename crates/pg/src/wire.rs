@@ -37,7 +37,7 @@ const QUIET: Duration = Duration::from_millis(50);
 
 /// A client's socket and its buffers.
 ///
-/// Invariant: every wait for the client is in [`Wire::read`] or [`Wire::flush`], and ends if the account is evicted.
+/// Invariant: every wait for the client is in [`Wire::read`] or [`Wire::flush`], and ends if the account is shed.
 pub(crate) struct Wire {
     meter: SocketMeter,
     socket: MaybeTls,
@@ -52,8 +52,8 @@ pub(crate) struct Wire {
     stop: Stop,
 }
 
-/// If a read failed because the account was evicted, the error for the client.
-pub(crate) fn eviction(error: &io::Error) -> Option<SqlError> {
+/// If a read failed because the account was shed, the error for the client.
+pub(crate) fn shed_error(error: &io::Error) -> Option<SqlError> {
     let why = error.get_ref()?.downcast_ref::<Error>()?;
     Some(SqlError::new(sqlstate::OUT_OF_MEMORY, why.to_string()))
 }
@@ -104,7 +104,7 @@ impl Wire {
             biased;
             read = self.socket.read_buf(&mut room) => Ok(read? > 0),
             error = self.meter.stalled() => Err(error),
-            why = self.account.evicted(false) => Err(io::Error::other(why)),
+            why = self.account.until_shed(false) => Err(io::Error::other(why)),
             () = async { sleep(STALL_MAX).await }, if is_large => Err(io::ErrorKind::TimedOut.into()),
         }
     }
@@ -221,7 +221,7 @@ impl Wire {
             sent = sends => sent?,
             () = leaves => return Err(io::ErrorKind::TimedOut.into()),
             // The pending response may be that of a committed write, so no error may follow it.
-            _ = self.account.evicted(true) => return Err(io::ErrorKind::OutOfMemory.into()),
+            _ = self.account.until_shed(true) => return Err(io::ErrorKind::OutOfMemory.into()),
         }
         self.shrink_out(KEPT_BYTES);
         Ok(())

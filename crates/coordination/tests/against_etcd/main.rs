@@ -2,7 +2,7 @@
 
 mod clusters;
 mod etcd;
-mod eviction;
+mod preemption;
 mod faults;
 mod members;
 mod preflight;

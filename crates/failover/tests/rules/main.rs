@@ -4,7 +4,7 @@
 
 mod candidate;
 mod commit_mode;
-mod eviction;
+mod preemption;
 mod fixtures;
 mod follower;
 mod handover;

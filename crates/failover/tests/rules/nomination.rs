@@ -101,7 +101,7 @@ fn an_attempt_waits_for_a_slow_node_as_long_as_that_is_useful() {
 }
 
 #[test]
-fn f15_an_evicted_rw_that_returns_with_a_longer_log_is_skipped() {
+fn f15_a_preempted_rw_that_returns_with_a_longer_log_is_skipped() {
     let request = nominate(&Elector::default(), &cluster(3, 1)).unwrap().request;
     let nodes = after_step_down(1);
     let attempt = Attempt::plan(&request, Survey::new(nodes.clone()), id(99)).unwrap();

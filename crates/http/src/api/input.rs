@@ -136,7 +136,7 @@ async fn collect(
         let part = tokio::select! {
             biased;
             part = next_part(body) => part?,
-            error = account.evicted(false) => return Err(error.into()),
+            error = account.until_shed(false) => return Err(error.into()),
         };
         let Some(part) = part else { return Ok((data, charge)) };
         charge.add(2 * part.len() as u64)?;

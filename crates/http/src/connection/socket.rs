@@ -1,4 +1,4 @@
-//! A socket that follows its connection to the session threads, and fails if the connection is evicted.
+//! A socket that follows its connection to the session threads, and fails if the connection is shed.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
@@ -21,12 +21,12 @@ pub(super) struct Socket {
     stream: Stream<TcpStream>,
     peer: Arc<Peer>,
     /// Set while a write is blocked (C4).
-    evicted: Option<BoxFuture<'static, Error>>,
+    shed: Option<BoxFuture<'static, Error>>,
 }
 
 impl Socket {
     pub(super) fn new(stream: Stream<TcpStream>, peer: Arc<Peer>) -> Socket {
-        Socket { meter: None, stream, peer, evicted: None }
+        Socket { meter: None, stream, peer, shed: None }
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut Stream<TcpStream>>> {
@@ -77,12 +77,12 @@ impl AsyncWrite for Socket {
         };
         self.poll_meter(cx, if let Poll::Ready(Ok(bytes)) = written { bytes } else { 0 })?;
         let Some(account) = self.peer.account().filter(|_| written.is_pending()).cloned() else {
-            self.evicted = None;
+            self.shed = None;
             return written;
         };
-        let evicted =
-            self.evicted.get_or_insert_with(|| async move { account.evicted(true).await }.fuse().boxed());
-        evicted.poll_unpin(cx).map(|error| Err(io::Error::other(error)))
+        let shed =
+            self.shed.get_or_insert_with(|| async move { account.until_shed(true).await }.fuse().boxed());
+        shed.poll_unpin(cx).map(|error| Err(io::Error::other(error)))
     }
 
     /// Otherwise Hyper would copy each body into a buffer that is not charged and never shrinks.

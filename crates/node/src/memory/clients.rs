@@ -1,7 +1,7 @@
 //! Charges the memory that grows with clients to one budget, over all endpoints (C4).
 //!
 //! Each connection has an [`Account`], and each of its buffers a [`BufferCharge`] on that account. When the budget
-//! runs short, the largest user loses: a growing account is refused, and much larger or idle ones are evicted for it.
+//! runs short, the largest user loses: a growing account is refused, and much larger or idle ones are shed for it.
 //! [`Ledger`] decides.
 
 mod closing;
@@ -29,30 +29,30 @@ pub(super) use waiting::Waiting;
 
 /// After this much is released at once, the allocator may hold memory that is worth returning.
 const RECLAIMED_BYTES_MIN: u64 = 1 << 20;
-/// How long an account may be large before it can be evicted.
+/// How long an account may be large before it can be shed.
 const GRACE: Duration = Duration::from_secs(1);
-/// An account is evicted for a request of any size once its client has sent nothing, or has left a response unread,
+/// An account is shed for a request of any size once its client has sent nothing, or has left a response unread,
 /// for this long.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 const UNREAD_MAX: Duration = Duration::from_secs(5);
 
-/// The large accounts that are waiting in [`Account::evicted`], keyed by the candidate's address, each with the time
+/// The large accounts that are waiting in [`Account::until_shed`], keyed by the candidate's address, each with the time
 /// from which it counts as idle.
 ///
 /// Lock order: an account's `balance`, then this.
-pub(super) type Evictable = Mutex<BTreeMap<usize, (Arc<Candidate>, Instant)>>;
+pub(super) type Sheddable = Mutex<BTreeMap<usize, (Arc<Candidate>, Instant)>>;
 
 /// The accounts that can be [closed](Account::closed), oldest first.
 pub(super) type Open = Mutex<BTreeMap<u64, Arc<Candidate>>>;
 
-/// The part of an account that other connections use to select it for eviction, and to notify it.
+/// The part of an account that other connections use to select it for shedding, and to notify it.
 #[derive(Default)]
 pub(super) struct Candidate {
-    /// A copy of [`Balance::billed`]. An evicting thread may hold its own `balance` lock, so it must not take another.
+    /// A copy of [`Balance::billed`]. A shedding thread may hold its own `balance` lock, so it must not take another.
     billed: AtomicU64,
     /// A copy of [`Balance::extra`].
     extra: AtomicU64,
-    evicted: Notify,
+    shed: Notify,
     close_reason: OnceLock<&'static str>,
     closed: Notify,
 }
@@ -153,12 +153,12 @@ impl Memory {
     }
 
     /// Adds `more` bytes to the node's sum, for an account that is then billed `total`. If other accounts are in the
-    /// way, it fails at once, but may start evictions so that a retry succeeds.
+    /// way, it fails at once, but may shed other accounts so that a retry succeeds.
     fn take(&self, more: u64, total: u64, purpose: Use) -> Result<(), Error> {
         let limit = self.ledger().limit(purpose);
         let add = |sum: u64| sum.checked_add(more).filter(|sum| *sum <= limit);
         let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else {
-            self.evict_overdraft();
+            self.shed_overdraft();
             return Ok(());
         };
         if total > limit {
@@ -169,32 +169,32 @@ impl Memory {
                 ByteSize(limit)
             )));
         }
-        self.evict(sum.saturating_add(more) - limit, purpose.evicts_above(total));
+        self.shed(sum.saturating_add(more) - limit, purpose.sheds_above(total));
         Err(Error::Overloaded(format!("other clients occupy the node's {} for requests", ByteSize(limit))))
     }
 
-    /// Evicts accounts if the budget is overdrawn, by small requests or because stored data has taken memory back.
-    pub(super) fn evict_overdraft(&self) {
+    /// Sheds accounts if the budget is overdrawn, by small requests or because stored data has taken memory back.
+    pub(super) fn shed_overdraft(&self) {
         let (sum, limit) =
             (self.0.buffered.load(Relaxed), self.ledger().overdrawn_above(self.0.in_kernel.load(Relaxed)));
         if sum > limit {
-            self.evict(sum - limit, 0);
+            self.shed(sum - limit, 0);
         }
     }
 
-    /// Evicts the largest accounts that are idle or above `larger_than`, if together they free `missing` bytes.
+    /// Sheds the largest accounts that are idle or above `larger_than`, if together they free `missing` bytes.
     #[cold]
-    fn evict(&self, missing: u64, larger_than: u64) {
+    fn shed(&self, missing: u64, larger_than: u64) {
         // A victim stays listed until its task wakes, so a repeated call selects the same victims, not further ones.
-        let evictable = self.0.evictable.lock();
+        let sheddable = self.0.sheddable.lock();
         let now = Instant::now();
-        let mut larger = Vec::from_iter(evictable.values().filter_map(|(candidate, idle_at)| {
+        let mut larger = Vec::from_iter(sheddable.values().filter_map(|(candidate, idle_at)| {
             let bytes = candidate.billed.load(Relaxed);
             (bytes > larger_than || now >= *idle_at).then_some((bytes, candidate))
         }));
         larger.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let count = ledger::victims(larger.iter().map(|(bytes, _)| *bytes), missing, larger_than == 0);
-        larger[..count].iter().for_each(|(_, candidate)| candidate.evicted.notify_waiters());
+        larger[..count].iter().for_each(|(_, candidate)| candidate.shed.notify_waiters());
     }
 }
 
@@ -257,19 +257,19 @@ impl Account {
     ///
     /// Await it wherever the connection waits for its client, with `has_unread` if a response is blocked. Then free the
     /// memory, or send the error and close.
-    pub async fn evicted(&self, has_unread: bool) -> Error {
+    pub async fn until_shed(&self, has_unread: bool) -> Error {
         let Shared { memory, balance, candidate, .. } = &*self.0;
         let Some(since) = balance.lock().large_since else { return std::future::pending().await };
         let idle_at = Instant::now() + if has_unread { UNREAD_MAX } else { SILENT_MAX };
         tokio::time::sleep_until((since + GRACE).into()).await;
         // Create the `Notified` before listing the account: `notify_waiters` wakes only those that already exist.
-        let (evicted, key) = (candidate.evicted.notified(), Arc::as_ptr(candidate).addr());
-        memory.0.evictable.lock().insert(key, (candidate.clone(), idle_at));
-        let _listed = Listed(&memory.0.evictable, key);
-        memory.evict_overdraft();
-        evicted.await;
+        let (shed, key) = (candidate.shed.notified(), Arc::as_ptr(candidate).addr());
+        memory.0.sheddable.lock().insert(key, (candidate.clone(), idle_at));
+        let _listed = Listed(&memory.0.sheddable, key);
+        memory.shed_overdraft();
+        shed.await;
         let bytes = balance.lock().billed();
-        warn!(bytes, "memory for clients exhausted; evicting the largest connection");
+        warn!(bytes, "memory for clients exhausted; shedding the largest connection");
         Error::Overloaded(format!(
             "the node is short of memory for requests, and this connection held the most: {}",
             ByteSize(bytes)
@@ -286,7 +286,7 @@ impl Account {
             memory.take(after - before, after, purpose(after))?;
         } else if after > before {
             memory.0.buffered.fetch_add(after - before, Relaxed);
-            memory.evict_overdraft();
+            memory.shed_overdraft();
         } else if after < before {
             memory.release(before - after);
             if before - after >= RECLAIMED_BYTES_MIN {
@@ -312,8 +312,8 @@ impl Drop for Shared {
     }
 }
 
-/// An entry of [`Evictable`], removed when dropped.
-struct Listed<'a>(&'a Evictable, usize);
+/// An entry of [`Sheddable`], removed when dropped.
+struct Listed<'a>(&'a Sheddable, usize);
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
@@ -349,7 +349,7 @@ impl BufferCharge {
     }
 
     /// Sets the charge, even beyond the budget. Use it to lower a charge, and for memory that cannot be refused, such
-    /// as the response to a committed write. An overdraft evicts the largest accounts.
+    /// as the response to a committed write. An overdraft sheds the largest accounts.
     #[inline]
     pub fn set(&mut self, bytes: u64) {
         if bytes != self.bytes && self.account.change(self.bytes, bytes, None).is_ok() {

@@ -98,7 +98,7 @@ impl Memory {
         if stored.abs_diff(reclaimer.stored.load(Relaxed)) >= STEP {
             reclaimer.stored.store(stored, Relaxed);
             reclaimer.peak.fetch_max(stored, Relaxed);
-            self.evict_overdraft();
+            self.shed_overdraft();
             self.close_excess_connections();
             self.request_reclaim();
         }

@@ -192,8 +192,8 @@ impl<S: Service> Session<S> {
             }
             let (room, takes) = (self.output.has_room(), self.takes_requests());
             let (is_partial, arrival) = (self.input.is_large(), self.input.arrival());
-            // Do not evict a session while it prepares a request: the node causes that delay, not the client.
-            let is_evictable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
+            // Do not shed a session while it prepares a request: the node causes that delay, not the client.
+            let is_sheddable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
             let is_served = self.is_idle() && !unsent;
             let has_backlog = meter.as_ref().is_some_and(|meter| meter.has_backlog());
             tokio::select! {
@@ -240,8 +240,8 @@ impl<S: Service> Session<S> {
                     return Err(timed_out(&format!("the client read no response for {} s", stall_max.as_secs())));
                 }
                 Some(error) = async { Some(meter.as_mut()?.stalled().await) }, if has_backlog => return Err(error),
-                error = self.gate.account().evicted(unsent), if is_evictable => {
-                    if !self.handle_eviction(&error) {
+                error = self.gate.account().until_shed(unsent), if is_sheddable => {
+                    if !self.handle_shedding(&error) {
                         let _ = self.output.write_some(&mut writer).now_or_never();
                         return Err(io::Error::other(error));
                     }

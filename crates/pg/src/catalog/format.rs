@@ -81,7 +81,10 @@ pub(super) fn unreadable(why: Unreadable) -> SqlError {
 /// `command` is the one that can write to the shard.
 pub(crate) fn corrupt(why: impl std::fmt::Display, command: &str) -> SqlError {
     SqlError::new(sqlstate::CORRUPT, format!("corrupt table catalog in shard {}: {why}", *SHARD)).hint(
-        format!("Write the last valid catalog with `headwater {command} {}`; see docs/reference/sql.md.", *SHARD),
+        format!(
+            "Write the last valid catalog with `headwater {command} {}`; see docs/reference/sql.md.",
+            *SHARD
+        ),
     )
 }
 

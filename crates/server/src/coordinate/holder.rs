@@ -35,12 +35,12 @@ impl Monitor {
         Monitor { holder, watchdog, is_silent: false, started: Instant::now() }
     }
 
-    /// Whether the last probe found a fault that has not yet lasted long enough to justify an eviction.
+    /// Whether the last probe found a fault that has not yet lasted long enough to justify a preemption.
     pub(super) fn is_suspicious(&self, own: &NodeView) -> bool {
         self.watchdog.time_left(own, self.started.elapsed()).is_some()
     }
 
-    /// Probes the holder if the RO `own` has a reason to. Returns a fault that justifies an eviction.
+    /// Probes the holder if the RO `own` has a reason to. Returns a fault that justifies a preemption.
     pub(super) async fn check(&mut self, peers: &Peers, own: &NodeView) -> Option<Fault> {
         if !self.watchdog.must_probe(own) {
             self.is_silent = false;
@@ -60,14 +60,14 @@ impl Monitor {
         self.watchdog.observe(own, probe, sent, self.started.elapsed())
     }
 
-    /// Whether the `nodes` of a survey may now evict the holder for the `fault` that [`Monitor::check`] returned.
-    pub(super) fn may_evict(&mut self, fault: Fault, nodes: &[NodeView]) -> bool {
+    /// Whether the `nodes` of a survey may now preempt the holder for the `fault` that [`Monitor::check`] returned.
+    pub(super) fn may_preempt(&mut self, fault: Fault, nodes: &[NodeView]) -> bool {
         self.watchdog.observe_survey(fault, nodes, self.started.elapsed())
     }
 }
 
-pub(super) fn log_eviction(holder: &Holder, fault: Fault) {
-    warn!(rw = holder.name, epoch = %holder.epoch, why = %fault, "evicting the holder of the leader key");
+pub(super) fn log_preemption(holder: &Holder, fault: Fault) {
+    warn!(rw = holder.name, epoch = %holder.epoch, why = %fault, "preempting the holder of the leader key");
 }
 
 /// F4. A node keeps its port open between roles, so a refusal shows that its process has ended.
@@ -77,7 +77,7 @@ async fn refuses(address: &str) -> bool {
 }
 
 impl Coordination {
-    /// Takes the leader key for `epoch`. May evict the RW of the `followed` epoch, depending on the time `waited`.
+    /// Takes the leader key for `epoch`. May preempt the RW of the `followed` epoch, depending on the time `waited`.
     pub(super) async fn claim(
         &self,
         followed: Epoch,
@@ -86,17 +86,17 @@ impl Coordination {
     ) -> Result<Claim, NotAcquired> {
         match self.key.claim(epoch, None).await {
             Err(NotAcquired::Held(holder))
-                if election::promoted_may_evict(followed, holder.epoch, waited) =>
+                if election::promoted_may_preempt(followed, holder.epoch, waited) =>
             {
                 let holding = self.holding_of(&holder).await?;
-                log_eviction(&holder, Fault::Superseded);
+                log_preemption(&holder, Fault::Superseded);
                 self.key.claim(epoch, holding).await
             }
             result => result,
         }
     }
 
-    /// Reads the leader key for a conditional eviction of `holder`; `None` if `holder` no longer has it.
+    /// Reads the leader key for a conditional preemption of `holder`; `None` if `holder` no longer has it.
     pub(super) async fn holding_of(&self, holder: &Holder) -> Result<Option<Holding>, Error> {
         Ok(self.coordinator.holding().await?.filter(|holding| holding.holder() == holder))
     }

@@ -61,9 +61,9 @@ impl LeaderKey {
     pub(super) async fn claim(
         self: &Arc<Self>,
         epoch: Epoch,
-        evict: Option<Holding>,
+        preempt: Option<Holding>,
     ) -> Result<Claim, NotAcquired> {
-        self.claim_with(epoch, self.acquire(epoch, evict)).await
+        self.claim_with(epoch, self.acquire(epoch, preempt)).await
     }
 
     /// Takes the key again for the running `epoch`.
@@ -93,14 +93,14 @@ impl LeaderKey {
         Ok(Claim::Granted)
     }
 
-    /// Takes the key if it is vacant or still matches `evict`. Does nothing if this node holds it. Returns once no
+    /// Takes the key if it is vacant or still matches `preempt`. Does nothing if this node holds it. Returns once no
     /// earlier holder can be serving.
     pub(super) async fn acquire(
         self: &Arc<Self>,
         epoch: Epoch,
-        evict: Option<Holding>,
+        preempt: Option<Holding>,
     ) -> Result<Arc<Leadership>, NotAcquired> {
-        self.take(epoch, epoch, evict).await
+        self.take(epoch, epoch, preempt).await
     }
 
     /// Takes the key for `epoch`. `next` is the first epoch that this node has not seen start.
@@ -108,7 +108,7 @@ impl LeaderKey {
         self: &Arc<Self>,
         epoch: Epoch,
         next: Epoch,
-        evict: Option<Holding>,
+        preempt: Option<Holding>,
     ) -> Result<Arc<Leadership>, NotAcquired> {
         let key = self.clone();
         let acquire = async move {
@@ -117,7 +117,7 @@ impl LeaderKey {
             }
             let holder =
                 Holder { node: *key.id.lock(), name: key.name.clone(), address: key.address.clone(), epoch };
-            let lease = Arc::new(match &evict {
+            let lease = Arc::new(match &preempt {
                 Some(holding) => key.coordinator.replace(holding, holder).await?,
                 None => key.coordinator.acquire(holder).await?,
             });

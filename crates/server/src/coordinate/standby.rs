@@ -16,7 +16,7 @@ use thiserror::Error;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::holder::{Monitor, log_eviction};
+use super::holder::{Monitor, log_preemption};
 use super::{Coordination, RETRY, positions};
 use crate::last_reason::LastReason;
 use crate::peers::{SLOW_STATUS_TIMEOUT, STATUS_TIMEOUT};
@@ -208,7 +208,7 @@ impl Standby<'_> {
         self.awaits_slow_nodes = !self.awaits_slow_nodes;
         match failed {
             Some((_, fault)) => {
-                if !self.monitor.as_mut().is_some_and(|monitor| monitor.may_evict(fault, &nodes)) {
+                if !self.monitor.as_mut().is_some_and(|monitor| monitor.may_preempt(fault, &nodes)) {
                     return Err(Blocked::Irreplaceable(fault));
                 }
             }
@@ -249,24 +249,24 @@ impl Standby<'_> {
         let Some((view, action)) = self.decide(failed.map(|(holder, _)| holder)).await else {
             return Ok(None);
         };
-        let evicted = match failed {
+        let preempted = match failed {
             None if action == Action::Campaign => None,
             // The link has healed since the survey.
             Some((_, Fault::Unreachable | Fault::TooFewFollowers)) if view.is_leased() => return Ok(None),
             Some((holder, fault)) if self.elector.may_challenge(&view, self.started.elapsed()) => {
                 let Some(holding) = self.confirm(&view, holder, fault).await? else { return Ok(None) };
-                log_eviction(holder, fault);
+                log_preemption(holder, fault);
                 Some(holding)
             }
             _ => return Ok(None),
         };
-        match self.node.key.acquire(view.epoch.next(), evicted).await {
+        match self.node.key.acquire(view.epoch.next(), preempted).await {
             Err(NotAcquired::Held(_)) => Ok(None),
             lease => Ok(Some(lease?)),
         }
     }
 
-    /// Rechecks before an eviction. `None` if the leader key has changed hands or `holder` has recovered.
+    /// Rechecks before a preemption. `None` if the leader key has changed hands or `holder` has recovered.
     async fn confirm(
         &mut self,
         own: &NodeView,
@@ -277,7 +277,7 @@ impl Standby<'_> {
         if !matches!(fault, Fault::Ended | Fault::DiskHung) {
             return Ok(holding);
         }
-        // Probe again after reading the key. Evicting an ended RW skips the wait for its lease, so the probe must
+        // Probe again after reading the key. Preempting an ended RW skips the wait for its lease, so the probe must
         // concern the process that holds this key. A hung flush may have completed during the survey.
         let Some(monitor) = &mut self.monitor else { return Ok(None) };
         let persists = monitor.check(&self.node.peers, own).await == Some(fault);

@@ -139,7 +139,7 @@ impl Attacher {
             .inspect_err(|_| committer.replicas.embedded.retain(hello.node, None))
     }
 
-    /// Charges one handshake or link like a client. Links cannot be evicted, so they get only half of the memory.
+    /// Charges one handshake or link like a client. Links cannot be shed, so they get only half of the memory.
     fn reserve(&self) -> Result<(BufferCharge, ConnectionPermit, Arc<()>), String> {
         let permits =
             self.permits.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;

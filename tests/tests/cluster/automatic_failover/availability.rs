@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use super::{SHORT_TTL, append, cluster, settled};
 
 const FIRST: Epoch = Epoch::new(1);
-/// Longer than a test waits, so only an eviction can free the key.
+/// Longer than a test waits, so only a preemption can free the key.
 const ENDLESS_TTL: &str = "300s";
 
 fn flags<'a>(etcd: &'a str, ttl: &'a str) -> [(&'static str, &'a str); 3] {
@@ -159,7 +159,7 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
         ro.set("transport", "shm").spawn();
     }
     start_uncommitted_write(&cluster.rw).await;
-    // The evicted RW may win a second election, and then has a new socket.
+    // The preempted RW may win a second election, and then has a new socket.
     one_takes_over(&Vec::from_iter(cluster.nodes())).await;
 }
 

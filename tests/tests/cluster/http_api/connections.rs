@@ -73,7 +73,7 @@ async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
     }
     drop(streams);
 
-    // Silent connections evict only each other, and then time out.
+    // Silent connections shed only each other, and then time out.
     let mut silent = join_all((0..50).map(|_| Http::at(&address))).await;
     assert_eq!(get(&address, "/readyz", "").await.0, 200);
     let closed = join_all(silent.iter_mut().map(async |http| http.socket.read_to_end(&mut Vec::new()).await));

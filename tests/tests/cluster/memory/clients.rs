@@ -21,7 +21,7 @@ pub(super) async fn paused(node: &Node, request: Request) -> TcpStream {
 }
 
 #[tokio::test]
-async fn paused_readers_are_refused_or_evicted_and_service_continues() {
+async fn paused_readers_are_refused_or_shed_and_service_continues() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
     limit(&mut rw, "rw-node", 'd', with_stacks(128));
@@ -40,7 +40,7 @@ async fn paused_readers_are_refused_or_evicted_and_service_continues() {
     }
     assert!(rw.status().await.errors["overloaded"] > 0);
 
-    // Paused readers are evicted to make room for it.
+    // Paused readers are shed to make room for it.
     let scanned = eventually("a large scan succeeds beside the paused clients", async || {
         match connection.scan(&shard, from, ENTRIES / 25, consistency, PATIENCE).await {
             Err(ClientError::Refused(Error::Overloaded(_))) => None,

@@ -16,14 +16,14 @@ pub(super) async fn limited_rw(dir: &Path) -> Node {
 }
 
 #[tokio::test]
-async fn unread_responses_are_refused_and_then_evicted() {
+async fn unread_responses_are_refused_and_then_shed() {
     let dir = tempfile::tempdir().unwrap();
     let rw = limited_rw(dir.path()).await;
     let mut http = Http::to(&rw).await;
     // In JSON, each byte takes six, which exceeds the sockets' buffers.
     http.call("POST /shards/a", vec![1; ENTRY_BYTES]).await.ok();
     let mut paused = Vec::new();
-    // The refused connection stays open too, so that only an eviction frees memory.
+    // The refused connection stays open too, so that only shedding frees memory.
     let (status, _refused) = loop {
         let mut reader = Http::to(&rw).await;
         reader.send("GET /shards/a", "").await;
@@ -40,11 +40,11 @@ async fn unread_responses_are_refused_and_then_evicted() {
         Some(http.get("/shards/a").await).filter(|head| head.status != 503)
     });
     assert_eq!(head.await.ok()["entry"]["bytes"], ENTRY_BYTES);
-    rw.logged("evicting the largest connection").await;
+    rw.logged("shedding the largest connection").await;
 }
 
 #[tokio::test]
-async fn unfinished_bodies_are_refused_or_evicted() {
+async fn unfinished_bodies_are_refused_or_shed() {
     let dir = tempfile::tempdir().unwrap();
     let (rw, mut paused) = (limited_rw(dir.path()).await, Vec::new());
     for _ in 0..200 {

@@ -16,7 +16,7 @@ use super::jobs::{self, Job};
 pub(super) const LIGHT_CLIENTS: usize = 200;
 /// The clients arrive within this time.
 const ARRIVAL_MS: u64 = 3000;
-/// Longer than a node waits before it may evict a client.
+/// Longer than a node waits before it may shed a client.
 const PAUSE_MS: std::ops::Range<u64> = 1500..3000;
 /// The SQLSTATEs for overload, a lack of memory and too many connections.
 const SHORTAGES: [&str; 3] = ["40001", "53200", "53300"];
@@ -39,7 +39,7 @@ pub(super) enum Outcome {
     Completed,
     /// The node was short of memory or connections. Holds the kind of error.
     Refused(String),
-    /// The node closed the connection, as it does when it evicts a client that does not read.
+    /// The node closed the connection, as it does when it sheds a client that does not read.
     Disconnected,
     /// The client disconnected early.
     Left,

@@ -146,7 +146,7 @@ async fn f21_a_crash_just_after_a_promotion_does_not_weaken_the_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn f21_the_ros_wait_for_a_change_that_takes_longer_than_an_eviction() {
+async fn f21_the_ros_wait_for_a_change_that_takes_longer_than_a_preemption() {
     let etcd = Etcd::start().await;
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "2s"), ("lease", "8s"), ("commit", "flushed 1")];
     let cluster = start(&flags, 2).await;

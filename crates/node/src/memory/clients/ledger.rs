@@ -6,7 +6,7 @@ use crate::memory::Plan;
 pub(super) const CONNECTION_BYTES: u64 = 32 << 10;
 /// Charges up to this total are prepaid by [`CONNECTION_BYTES`], so they never fail or update the node-wide counter.
 pub(super) const INCLUDED_BYTES: u64 = 8 << 10;
-/// An account up to this size is not evicted for a request, and may use the eighth of the budget that larger ones must leave free.
+/// An account up to this size is not shed for a request, and may use the eighth of the budget that larger ones must leave free.
 const SMALL_BYTES: u64 = 256 << 10;
 
 /// What an account with charges of `bytes` is billed.
@@ -33,9 +33,9 @@ impl Use {
         if billed <= SMALL_BYTES { Use::Connection } else { Use::Large }
     }
 
-    /// An account that needs `total` bytes may evict accounts above the returned size. A large request grows in steps,
-    /// so without the factor, requests of equal size would keep evicting each other.
-    pub(super) fn evicts_above(self, total: u64) -> u64 {
+    /// An account that needs `total` bytes may shed accounts above the returned size. A large request grows in steps,
+    /// so without the factor, requests of equal size would keep shedding each other.
+    pub(super) fn sheds_above(self, total: u64) -> u64 {
         if self == Use::Large { total.saturating_mul(16) } else { total }
     }
 }
@@ -52,7 +52,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Clients borrow half of the memory that data could use and does not. The other half covers the holes that they
-    /// leave in the heap, and the data that arrives until they are evicted.
+    /// leave in the heap, and the data that arrives until they are shed.
     pub(super) fn new(plan: &Plan, stored: u64, fixed: u64) -> Ledger {
         let loan = (plan.lendable.saturating_sub(stored) / 2).min(plan.buffers.saturating_mul(2));
         Ledger { budget: plan.buffers.saturating_add(loan), guaranteed: plan.buffers / 4, fixed }
@@ -65,7 +65,7 @@ impl Ledger {
     /// The sum of all accounts up to which memory is granted for `purpose`.
     ///
     /// Large accounts leave a reserve. The others may also overdraw the budget, so that they need not wait for an
-    /// eviction. The memory plan's allowance for fragmentation covers that.
+    /// shedding. The memory plan's allowance for fragmentation covers that.
     pub(super) fn limit(self, purpose: Use) -> u64 {
         match purpose {
             Use::Small => self.budget.saturating_add(self.budget / 8 * 3),
@@ -81,13 +81,13 @@ impl Ledger {
         self.limit(Use::Connection) - self.guaranteed
     }
 
-    /// The sum of all accounts above which large ones are evicted. Sockets fill only after their replies were admitted,
+    /// The sum of all accounts above which large ones are shed. Sockets fill only after their replies were admitted,
     /// so their `in_kernel` bytes may overdraw the budget as small requests do.
     pub(super) fn overdrawn_above(self, in_kernel: u64) -> u64 {
         self.limit(Use::Large).saturating_add(self.budget / 8 + in_kernel).min(self.limit(Use::Small))
     }
 
-    /// Whether connections must be closed, if the accounts that cannot be evicted have these sums.
+    /// Whether connections must be closed, if the accounts that cannot be shed have these sums.
     pub(super) fn exceeds_limits(self, fixed: u64, billed: u64) -> bool {
         fixed > self.fixed_max() || billed > self.limit(Use::Small)
     }
@@ -102,9 +102,9 @@ impl Ledger {
     }
 }
 
-/// How many accounts to evict so that `missing` bytes become free, given their `sizes` in descending order.
+/// How many accounts to shed so that `missing` bytes become free, given their `sizes` in descending order.
 ///
-/// For a request, none is evicted unless that suffices. For an overdraft, every eviction helps.
+/// For a request, none is shed unless that suffices. For an overdraft, every account helps.
 pub(super) fn victims(sizes: impl Iterator<Item = u64>, missing: u64, is_overdraft: bool) -> usize {
     let (mut count, mut freed) = (0, 0);
     for size in sizes {

@@ -16,16 +16,16 @@ fn holding(memory: &Memory, bytes: u64) -> (Account, BufferCharge) {
     (account, charge)
 }
 
-/// Starts to wait for the eviction of an account whose grace period has passed.
-async fn evictable(account: &Account) -> tokio::task::JoinHandle<Error> {
+/// Starts to wait for the shedding of an account whose grace period has passed.
+async fn sheddable(account: &Account) -> tokio::task::JoinHandle<Error> {
     account.0.balance.lock().large_since = Some(Instant::now() - 2 * GRACE);
-    let (waiting, evictable) = (account.clone(), &account.0.memory.0.evictable);
-    let listed = evictable.lock().len();
-    let evicted = tokio::spawn(async move { waiting.evicted(false).await });
-    while evictable.lock().len() == listed {
+    let (waiting, sheddable) = (account.clone(), &account.0.memory.0.sheddable);
+    let listed = sheddable.lock().len();
+    let shed = tokio::spawn(async move { waiting.until_shed(false).await });
+    while sheddable.lock().len() == listed {
         tokio::task::yield_now().await;
     }
-    evicted
+    shed
 }
 
 #[test]
@@ -58,32 +58,32 @@ fn large_accounts_leave_room_for_connections_and_those_for_small_requests() {
 }
 
 #[tokio::test]
-async fn a_refused_request_evicts_only_the_largest_accounts_that_are_much_larger() {
+async fn a_refused_request_sheds_only_the_largest_accounts_that_are_much_larger() {
     let memory = memory(64 * MIB, 0);
     let (largest, other) = (holding(&memory, 36 * MIB), holding(&memory, 19 * MIB + MIB / 2));
-    let (evicted, spared) = (evictable(&largest.0).await, evictable(&other.0).await);
+    let (shed, spared) = (sheddable(&largest.0).await, sheddable(&other.0).await);
     let (_, mut request) = holding(&memory, 0);
     request.raise_to(5 * MIB).unwrap_err();
     tokio::task::yield_now().await;
-    assert!(!evicted.is_finished());
+    assert!(!shed.is_finished());
     for _ in 0..2 {
         request.raise_to(MIB).unwrap_err();
     }
-    assert!(evicted.await.unwrap().to_string().contains("held the most"));
+    assert!(shed.await.unwrap().to_string().contains("held the most"));
     drop(largest);
     request.raise_to(MIB).unwrap();
     assert!(spared.now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn an_idle_account_is_evicted_for_a_larger_request() {
+async fn an_idle_account_is_shed_for_a_larger_request() {
     let memory = memory(8 * MIB, 0);
     let (idle, (_, mut request)) = (holding(&memory, 2 * MIB), holding(&memory, 0));
-    let evicted = evictable(&idle.0).await;
-    memory.0.evictable.lock().values_mut().for_each(|(_, idle_at)| *idle_at -= SILENT_MAX);
+    let shed = sheddable(&idle.0).await;
+    memory.0.sheddable.lock().values_mut().for_each(|(_, idle_at)| *idle_at -= SILENT_MAX);
     request.raise_to(6 * MIB).unwrap_err();
     tokio::task::yield_now().await;
-    assert!(evicted.is_finished());
+    assert!(shed.is_finished());
     drop(idle);
     request.raise_to(6 * MIB).unwrap();
 }
@@ -92,12 +92,12 @@ async fn an_idle_account_is_evicted_for_a_larger_request() {
 async fn clients_borrow_unused_memory_until_data_needs_it() {
     let memory = memory(8 * MIB, 20 * MIB);
     let (account, _charge) = holding(&memory, 15 * MIB);
-    let evicted = evictable(&account).await;
+    let shed = sheddable(&account).await;
     memory.observe(4 * MIB);
     tokio::task::yield_now().await;
-    assert!(!evicted.is_finished());
+    assert!(!shed.is_finished());
     memory.observe(8 * MIB);
-    evicted.await.unwrap();
+    shed.await.unwrap();
 }
 
 #[test]

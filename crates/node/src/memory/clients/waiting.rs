@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::BufferCharge;
 use super::ledger::{INCLUDED_BYTES, Use, billed};
 
-/// How often a stream retries without a wake-up. Its attempts evict the connections that have become idle.
+/// How often a stream retries without a wake-up. Its attempts shed the connections that have become idle.
 const RETRY: Duration = Duration::from_secs(1);
 /// A stream fails once no waiting stream has got about as much memory for this long. Its client then tries another node.
 const STALL_MAX: Duration = Duration::from_secs(30);

@@ -374,9 +374,9 @@ impl<S: Service> Session<S> {
         }
     }
 
-    /// Handles an eviction. Returns true if rejecting an incomplete large request sufficed. Otherwise it ends the
+    /// Handles being shed. Returns true if rejecting an incomplete large request sufficed. Otherwise it ends the
     /// reads and watches in flight with `error`, and the connection must be closed.
-    pub(super) fn handle_eviction(&mut self, error: &Error) -> bool {
+    pub(super) fn handle_shedding(&mut self, error: &Error) -> bool {
         if let Some(id) = self.input.skip_incomplete() {
             self.reject(id, error.clone());
             return true;

@@ -22,7 +22,7 @@ async fn holding(coordinator: &Coordinator) -> Holding {
 }
 
 #[tokio::test]
-async fn an_ended_holder_is_evicted_at_once_but_its_next_process_is_not() {
+async fn an_ended_holder_is_preempted_at_once_but_its_next_process_is_not() {
     let etcd = Etcd::start().await;
     let coordinator = coordinator(&[etcd.endpoint()], PATIENCE * 4).await;
     let first = serve(&coordinator, "a", 1).await;
@@ -40,7 +40,7 @@ async fn an_ended_holder_is_evicted_at_once_but_its_next_process_is_not() {
 }
 
 #[tokio::test]
-async fn an_eviction_waits_for_a_live_holder_even_if_the_first_evictor_ends() {
+async fn a_preemption_waits_for_a_live_holder_even_if_the_first_preemptor_ends() {
     let etcd = Etcd::start().await;
     let proxy = Proxy::start(etcd.endpoint()).await;
     let ttl = LONG * 2;
@@ -68,7 +68,7 @@ async fn an_eviction_waits_for_a_live_holder_even_if_the_first_evictor_ends() {
 }
 
 #[tokio::test]
-async fn f22_an_evictor_gets_every_floor_that_was_recorded() {
+async fn f22_a_preemptor_gets_every_floor_that_was_recorded() {
     let etcd = Etcd::start().await;
     let coordinator = coordinator(&[etcd.endpoint()], PATIENCE * 4).await;
     for epoch in 1..=10 {
@@ -83,9 +83,9 @@ async fn f22_an_evictor_gets_every_floor_that_was_recorded() {
             }
             recorded
         };
-        let evict =
+        let preempt =
             async { coordinator.replace(&holding(&coordinator).await.ended(), candidate("b", epoch)).await };
-        let (recorded, b) = tokio::join!(raise, evict);
+        let (recorded, b) = tokio::join!(raise, preempt);
         let b = b.unwrap();
         assert!(recorded.is_none() || b.floor().map(|floor| floor.position) == recorded, "{recorded:?}");
         let late = LogPosition::new(Epoch::new(epoch), Default::default(), Lsn::new(99));

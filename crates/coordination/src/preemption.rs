@@ -1,8 +1,8 @@
 //! Taking the leader key from its holder.
 //!
-//! A holder learns of its eviction only at its next renewal. It then stops, and revokes its lease. So an eviction is
+//! A holder learns of its preemption only at its next renewal. It then stops, and revokes its lease. So a preemption is
 //! complete when that lease no longer exists, or a TTL has passed. Until the new holder records an epoch, its key lists
-//! the leases that it waits for, so that a node which evicts it in turn waits for them too.
+//! the leases that it waits for, so that a node which preempts it in turn waits for them too.
 
 use etcd_client::{Client, KeyValue};
 use tokio::time::{sleep, timeout};
@@ -49,18 +49,19 @@ impl Coordinator {
         self.snapshot().await?.leader_keys().next().map(Holding::of).transpose()
     }
 
-    /// Returns when no node can serve under the `evicted` leases, or when `acquired`, with the lease `own`, has ended.
-    pub(crate) async fn await_fencing(&self, evicted: &[i64], own: i64, acquired: &Leadership) {
+    /// Returns when no node can serve under the `preempted` leases, or when `acquired`, with the lease `own`, has ended.
+    pub(crate) async fn await_fencing(&self, preempted: &[i64], own: i64, acquired: &Leadership) {
         let poll = self.etcd.renewal_interval() / 5;
         let revoked = async {
-            while evicted.contains(&LOST_LEASE) || !self.are_revoked(evicted, own).await.unwrap_or(false) {
+            while preempted.contains(&LOST_LEASE) || !self.are_revoked(preempted, own).await.unwrap_or(false)
+            {
                 sleep(poll).await;
             }
         };
-        if evicted.is_empty() || timeout(self.ttl, revoked).await.is_ok() {
+        if preempted.is_empty() || timeout(self.ttl, revoked).await.is_ok() {
             return;
         }
-        // If etcd lost its data during the wait, the evicted holder may have restored its key and kept serving. A
+        // If etcd lost its data during the wait, the preempted holder may have restored its key and kept serving. A
         // successful renewal that was sent after the wait proves that this node has the key instead.
         let renewed = self.etcd.valid_until(Boottime::now());
         while acquired.holds() && acquired.valid_until() < renewed {
@@ -68,13 +69,13 @@ impl Coordinator {
         }
     }
 
-    async fn are_revoked(&self, evicted: &[i64], own: i64) -> Result<bool, Error> {
+    async fn are_revoked(&self, preempted: &[i64], own: i64) -> Result<bool, Error> {
         let exists = |lease| {
             self.etcd.call(move |client: Client| async move {
                 Ok(client.lease_client().time_to_live(lease, None).await?.granted_ttl() > 0)
             })
         };
-        for &lease in evicted {
+        for &lease in preempted {
             if exists(lease).await? {
                 return Ok(false);
             }

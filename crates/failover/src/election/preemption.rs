@@ -3,7 +3,7 @@
 //! The ROs decide, because only they know whether they could replace the RW. An RW without its ROs cannot tell
 //! a partition from their crash, and after a crash an election would only lengthen the outage.
 //!
-//! An evicted holder may be alive. So the ROs evict only where the commit mode waits for an RO: their quorum then has
+//! A preempted holder may be alive. So the ROs preempt only where the commit mode waits for an RO: their quorum then has
 //! every acknowledged write, and their promises end the RW's quorum lease. A wrong suspicion costs only an election.
 
 use std::time::Duration;
@@ -108,7 +108,7 @@ impl Watchdog {
         self.failing.map(|(fault, since)| (since + self.timeout(own, fault)).saturating_sub(now))
     }
 
-    /// Records a probe that was `sent` earlier and ended `now`. Returns the fault, once it justifies an eviction.
+    /// Records a probe that was `sent` earlier and ended `now`. Returns the fault, once it justifies a preemption.
     pub fn observe(&mut self, own: &NodeView, probe: Probe, sent: Duration, now: Duration) -> Option<Fault> {
         let is_holder = |node: &NodeView| node.role == NodeRole::Rw && node.id == self.id;
         let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
@@ -144,12 +144,12 @@ impl Watchdog {
             .or(has_ended.then_some(Fault::Ended))
     }
 
-    /// Records a survey that followed `fault`. Returns whether the responding `nodes` [may evict](may_evict) the holder.
+    /// Records a survey that followed `fault`. Returns whether the responding `nodes` [may preempt](may_preempt) the holder.
     ///
     /// An RO that has just come back within reach has not retried its handshake yet, so a lack of followers must show in
     /// every survey for the second half of the TTL.
     pub fn observe_survey(&mut self, fault: Fault, nodes: &[NodeView], now: Duration) -> bool {
-        let is_replaceable = may_evict(fault, self.epoch, self.ttl, nodes);
+        let is_replaceable = may_preempt(fault, self.epoch, self.ttl, nodes);
         let must_last = is_replaceable && fault == Fault::TooFewFollowers;
         self.replaceable_since = must_last.then(|| self.replaceable_since.unwrap_or(now));
         let wait = (self.ttl / 2).max(REATTACH_GRACE);
@@ -162,7 +162,7 @@ impl Watchdog {
     }
 
     /// A new holder is silent while it starts its epoch, which takes long on a slow disk. Each election that has
-    /// produced no working RW lengthens the wait, so that nodes with a common fault do not keep evicting each other.
+    /// produced no working RW lengthens the wait, so that nodes with a common fault do not keep preempting each other.
     fn timeout(&self, own: &NodeView, fault: Fault) -> Duration {
         let (has_worked, last_working) = if fault == Fault::TooFewFollowers {
             let committed = own.committed().map_or(Epoch::NONE, |at| at.epoch);
@@ -179,9 +179,9 @@ impl Watchdog {
     }
 }
 
-/// F13, F14. Whether the responding `nodes` may evict the holder of `epoch` for `fault`: the ROs that the fault
+/// F13, F14. Whether the responding `nodes` may preempt the holder of `epoch` for `fault`: the ROs that the fault
 /// affects are a promotion quorum, and the next RW could commit.
-pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
+pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
     let quorum = Quorum::of(nodes.iter());
     let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
     let rws = nodes.iter().filter(|node| node.role == NodeRole::Rw);
@@ -225,9 +225,9 @@ pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) 
         && has_successor
 }
 
-/// F14. Whether a promoted node that last `followed` an epoch, and has `waited` for the key, evicts the holder of the
+/// F14. Whether a promoted node that last `followed` an epoch, and has `waited` for the key, preempts the holder of the
 /// epoch `held`. The previous RW has missed the promotion, and would keep the key although the ROs may never follow
 /// it again. Any other holder may have been elected since.
-pub fn promoted_may_evict(followed: Epoch, held: Epoch, waited: Duration) -> bool {
+pub fn promoted_may_preempt(followed: Epoch, held: Epoch, waited: Duration) -> bool {
     held == followed && waited >= RELEASE_GRACE
 }

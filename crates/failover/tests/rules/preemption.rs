@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_failover::election::{Fault, Probe, Watchdog, may_evict, promoted_may_evict};
+use headwater_failover::election::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Lsn;
 
@@ -98,18 +98,21 @@ fn f14_a_holder_that_has_not_served_gets_longer_after_each_election() {
 }
 
 #[test]
-fn f14_eviction_needs_a_quorum_that_has_every_write_and_can_commit() {
+fn f14_preemption_needs_a_quorum_that_has_every_write_and_can_commit() {
     for fault in [Fault::Ended, Fault::Unreachable] {
         let ros = detached(3, 1);
-        assert!(may_evict(fault, FIRST, TTL, &ros));
-        assert!(!may_evict(fault, FIRST, TTL, &ros[..1]), "one RO is down");
-        assert!(!may_evict(fault, FIRST, TTL, &[ros[0].clone(), cluster(3, 1).remove(2)]), "one RO follows");
-        assert!(!may_evict(fault, FIRST, TTL, &detached(3, 0)), "`local`");
-        assert!(!may_evict(fault, FIRST, TTL, &detached(2, 1)), "the next RW could not commit");
+        assert!(may_preempt(fault, FIRST, TTL, &ros));
+        assert!(!may_preempt(fault, FIRST, TTL, &ros[..1]), "one RO is down");
+        assert!(
+            !may_preempt(fault, FIRST, TTL, &[ros[0].clone(), cluster(3, 1).remove(2)]),
+            "one RO follows"
+        );
+        assert!(!may_preempt(fault, FIRST, TTL, &detached(3, 0)), "`local`");
+        assert!(!may_preempt(fault, FIRST, TTL, &detached(2, 1)), "the next RW could not commit");
     }
     let mut ros = detached(3, 1);
     log(&mut ros[1]).catching_up = true;
-    assert!(!may_evict(Fault::Unreachable, FIRST, TTL, &ros), "a restarted RO");
+    assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "a restarted RO");
 }
 
 #[test]
@@ -117,9 +120,9 @@ fn f14_an_ro_that_has_only_just_lost_the_rw_is_no_witness() {
     for staleness in [Some(TTL / 5), None] {
         let mut ros = detached(3, 1);
         (ros[1].staleness, ros[1].uptime) = (staleness, TTL / 5);
-        assert!(!may_evict(Fault::Unreachable, FIRST, TTL, &ros), "{staleness:?}");
+        assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "{staleness:?}");
         ros[1].uptime = TTL;
-        assert_eq!(may_evict(Fault::Unreachable, FIRST, TTL, &ros), staleness.is_none());
+        assert_eq!(may_preempt(Fault::Unreachable, FIRST, TTL, &ros), staleness.is_none());
     }
 }
 
@@ -127,15 +130,15 @@ fn f14_an_ro_that_has_only_just_lost_the_rw_is_no_witness() {
 fn f14_one_ro_with_a_good_disk_suffices_to_replace_a_hung_rw() {
     let mut nodes = cluster(3, 1);
     nodes[1].disk_full = true;
-    assert!(may_evict(Fault::DiskHung, FIRST, TTL, &nodes));
+    assert!(may_preempt(Fault::DiskHung, FIRST, TTL, &nodes));
     nodes[2].disk_wait = TTL;
-    assert!(!may_evict(Fault::DiskHung, FIRST, TTL, &nodes));
+    assert!(!may_preempt(Fault::DiskHung, FIRST, TTL, &nodes));
 }
 
 #[test]
 fn f14_a_hung_rw_stays_if_the_next_one_would_need_its_disk() {
-    assert!(!may_evict(Fault::DiskHung, FIRST, TTL, &cluster(3, 2)));
-    assert!(may_evict(Fault::DiskHung, FIRST, TTL, &cluster(4, 2)));
+    assert!(!may_preempt(Fault::DiskHung, FIRST, TTL, &cluster(3, 2)));
+    assert!(may_preempt(Fault::DiskHung, FIRST, TTL, &cluster(4, 2)));
 }
 
 #[test]
@@ -146,26 +149,26 @@ fn f14_promises_to_a_later_epoch_end_the_rw_but_leave_a_switchover_alone() {
         first_fault(watchdog(), |_| (ros[0].clone(), Probe::Responded(rw))),
         Some((Fault::Superseded, 5))
     );
-    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &ros));
+    assert!(!may_preempt(Fault::Superseded, FIRST, TTL, &ros));
     ros[1].promised = NEXT_TERM;
-    assert!(may_evict(Fault::Superseded, FIRST, TTL, &ros));
-    assert!(!may_evict(Fault::Ended, FIRST, TTL, &ros));
+    assert!(may_preempt(Fault::Superseded, FIRST, TTL, &ros));
+    assert!(!may_preempt(Fault::Ended, FIRST, TTL, &ros));
 
-    assert!(promoted_may_evict(FIRST, FIRST, TTL));
-    assert!(!promoted_may_evict(FIRST, FIRST, Duration::ZERO));
-    assert!(!promoted_may_evict(FIRST, NEXT_TERM, TTL));
+    assert!(promoted_may_preempt(FIRST, FIRST, TTL));
+    assert!(!promoted_may_preempt(FIRST, FIRST, Duration::ZERO));
+    assert!(!promoted_may_preempt(FIRST, NEXT_TERM, TTL));
 }
 
 #[test]
-fn f14_restarted_ros_evict_a_superseded_rw_if_they_have_its_commits() {
+fn f14_restarted_ros_preempt_a_superseded_rw_if_they_have_its_commits() {
     let mut nodes = cluster(3, 1);
     for ro in &mut nodes[1..] {
         (ro.attached, ro.promised, log(ro).catching_up) = (false, NEXT_TERM, true);
     }
-    assert!(may_evict(Fault::Superseded, FIRST, TTL, &nodes));
-    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &nodes[1..]), "the RW's commits are unknown");
+    assert!(may_preempt(Fault::Superseded, FIRST, TTL, &nodes));
+    assert!(!may_preempt(Fault::Superseded, FIRST, TTL, &nodes[1..]), "the RW's commits are unknown");
     set_log(&mut nodes[0], 150, 150);
-    assert!(!may_evict(Fault::Superseded, FIRST, TTL, &nodes), "only the RW has an acknowledged write");
+    assert!(!may_preempt(Fault::Superseded, FIRST, TTL, &nodes), "only the RW has an acknowledged write");
 }
 
 /// Its promises keep the RW from counting as ended, so only the TTL can end the outage.
@@ -173,12 +176,12 @@ fn f14_restarted_ros_evict_a_superseded_rw_if_they_have_its_commits() {
 fn f14_an_rw_that_refuses_connections_for_a_ttl_is_unreachable() {
     let (mut watchdog, mut ros) = (watchdog(), detached(3, 1));
     ros.iter_mut().for_each(|ro| ro.promised = NEXT_TERM);
-    let evicted = (0..60).find(|second| {
+    let preempted = (0..60).find(|second| {
         let now = Duration::from_secs(*second);
         let fault = watchdog.observe(&ros[0], Probe::Refused, now, now).unwrap();
-        may_evict(fault, FIRST, TTL, &ros)
+        may_preempt(fault, FIRST, TTL, &ros)
     });
-    assert_eq!(evicted, Some(5));
+    assert_eq!(preempted, Some(5));
 }
 
 /// A cluster whose RW responds, and whose ROs from `first` on cannot attach to it.
@@ -199,7 +202,7 @@ fn f14_an_rw_that_too_few_ros_can_attach_to_loses_the_key() {
         let at =
             |second| (changed(&nodes[1], |ro| ro.received = Lsn::new(second)), Probe::Responded(&nodes[0]));
         assert_eq!(first_fault(watchdog(), at), Some((Fault::TooFewFollowers, 3)));
-        assert!(may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes));
+        assert!(may_preempt(Fault::TooFewFollowers, FIRST, TTL, &nodes));
     }
 }
 
@@ -210,25 +213,28 @@ fn f14_a_silent_follower_is_missed_before_its_link_times_out() {
         nodes[0].silent_followers = silent;
         assert_eq!(first_fault(watchdog(), |_| (nodes[1].clone(), Probe::Responded(&nodes[0]))), expected);
     }
-    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes), "that RO has not tried to attach again");
+    assert!(
+        !may_preempt(Fault::TooFewFollowers, FIRST, TTL, &nodes),
+        "that RO has not tried to attach again"
+    );
 }
 
 #[test]
 fn f14_an_ro_that_comes_back_within_reach_gets_time_to_attach() {
     let (nodes, mut watchdog) = (shut_out(3, 2, 2), watchdog());
-    let evicted = (0..60).find(|second| {
+    let preempted = (0..60).find(|second| {
         let (reached, now) = (if *second < 20 { 2 } else { 3 }, Duration::from_secs(*second));
         let fault = watchdog.observe(&nodes[1], Probe::Responded(&nodes[0]), now, now);
         fault.is_some_and(|fault| watchdog.observe_survey(fault, &nodes[..reached], now))
     });
-    assert_eq!(evicted, Some(23));
+    assert_eq!(preempted, Some(23));
 }
 
 #[test]
 fn f14_an_rw_without_followers_keeps_the_writes_that_it_commits_alone() {
     let mut nodes = shut_out(3, 1, 1);
     set_log(&mut nodes[0], 150, 150);
-    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes));
+    assert!(!may_preempt(Fault::TooFewFollowers, FIRST, TTL, &nodes));
 }
 
 #[test]
@@ -250,9 +256,9 @@ fn f14_an_rw_keeps_the_key_if_its_ros_could_not_follow_another_either() {
     for (case, change) in changes.into_iter().enumerate() {
         let mut nodes = shut_out(3, 2, 2);
         change(&mut nodes[2]);
-        assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &nodes), "case {case}");
+        assert!(!may_preempt(Fault::TooFewFollowers, FIRST, TTL, &nodes), "case {case}");
     }
-    assert!(!may_evict(Fault::TooFewFollowers, FIRST, TTL, &shut_out(3, 2, 2)[..2]), "one RO is down");
+    assert!(!may_preempt(Fault::TooFewFollowers, FIRST, TTL, &shut_out(3, 2, 2)[..2]), "one RO is down");
 }
 
 #[test]
