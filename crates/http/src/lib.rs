@@ -1,9 +1,9 @@
 //! A node's HTTP listener: `/metrics` for Prometheus, the probes `/livez` and `/readyz`, the status page at `/`,
 //! and the optional data API under `/v1/`, which `docs/guides/http.md` describes.
 //!
-//! It stays open across role changes, queries the node through [`Current`] like any client, and keeps no
-//! counters of its own. It polls other nodes only while the status page has a viewer. Text from nodes is
-//! never rendered as markup.
+//! It stays open across role changes, queries the node through [`Current`](headwater_node::Current) like any
+//! client, and keeps no counters of its own. It polls other nodes only while the status page has a viewer.
+//! Text from nodes is never rendered as markup.
 //!
 //! # Access
 //!
