@@ -1,4 +1,7 @@
-"""The stored entries: a JSON header, a newline and the state. Users keep this format; see docs/guides/eventsourcing.md."""
+"""The stored entries: a JSON header, a newline and the state.
+
+Users keep this format; see docs/guides/eventsourcing.md.
+"""
 
 import json
 from functools import lru_cache
