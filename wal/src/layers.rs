@@ -95,6 +95,9 @@ pub struct LayerStore {
     compaction_error: Mutex<Option<String>>,
     /// How often compaction has freed what it could.
     pub(crate) compaction_rounds: AtomicU64,
+    /// Counts the changes of the disk's level, and the layers found corrupt. Each makes a survey due. Comparing these states
+    /// themselves would miss a change that a survey has acted on and that has been reversed since (W12).
+    survey_requests: AtomicU64,
     requested_end: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
@@ -171,6 +174,7 @@ impl LayerStore {
         }
         if is_corrupt && self.has(layer) && !layer.is_corrupt.swap(true, Relaxed) {
             tracing::error!(file = %layer.path.display(), %error, "corrupt history file");
+            self.survey_requests.fetch_add(1, Relaxed);
         }
         FileError::of("read", &layer.path)(error)
     }
@@ -206,7 +210,10 @@ impl LayerStore {
     }
 
     pub(crate) fn set_budget(&self, budget: DiskStatus) {
-        *self.scratch.budget.lock() = budget;
+        let mut current = self.scratch.budget.lock();
+        let has_changed = (current.low, current.exhausted) != (budget.low, budget.exhausted);
+        self.survey_requests.fetch_add(has_changed.into(), Relaxed);
+        *current = budget;
     }
 
     /// Frees the disk space of replaced layers that are still open, and of temporary files that are no longer needed.

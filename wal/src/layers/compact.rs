@@ -51,6 +51,22 @@ struct Survey {
     has_more: bool,
 }
 
+/// The values whose change makes a survey due: removals of evicted entries, the last deletion, requests, and corrupt layers.
+type Triggers = (u64, Lsn, u64, usize);
+
+struct LastSurvey {
+    /// If it found nothing to do, the triggers and the number of layers before it began.
+    idle_at: Option<(Triggers, usize)>,
+    ended: Instant,
+    pause: Duration,
+}
+
+impl LastSurvey {
+    fn none() -> LastSurvey {
+        LastSurvey { idle_at: None, ended: Instant::now(), pause: Duration::ZERO }
+    }
+}
+
 /// Sums the sizes of a shard's evicted entries. Those below `next` are counted.
 struct Recount {
     cold: Cold,
@@ -75,32 +91,38 @@ pub(super) fn lowest(log: &ShardLog, layer: &Layer, shard: &[u8]) -> (u64, Optio
 
 impl Worker {
     pub(super) fn run_compactions(&self) {
-        let (mut surveyed, mut ended, mut pause) = (None, Instant::now(), Duration::ZERO);
+        let mut last = LastSurvey::none();
         while self.sleep(TICK) {
-            self.store.sweep();
-            let (layers, disk) = (self.store.layers(), *self.store.scratch.budget.lock());
-            let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
-            let removals = (self.log.cold_removals(), self.log.deleted(), corrupt, disk.low, disk.exhausted);
-            let awaited = self.awaited_bytes.load(Relaxed);
-            let is_erasing = self.is_erasing();
-            let is_due = (awaited > 0 && self.can_cluster(awaited))
-                || surveyed.is_none_or(|(seen, count)| {
-                    seen != removals || layers.len() > count + policy::MERGED_MAX.min(count / 8)
-                });
-            let is_consistent =
-                || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
-            // W12: appends wait for the next survey.
-            let has_paused =
-                ended.elapsed() >= if disk.exhausted || is_erasing { pause.min(RETRY) } else { pause };
-            if (is_erasing || !layers.is_empty() && is_due) && has_paused && is_consistent() {
-                let result = self.compact();
-                (ended, pause) =
-                    (Instant::now(), result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took)));
-                surveyed = matches!(result, Ok((0, _))).then_some((removals, layers.len()));
-                self.report(result.map(drop), &self.store.compaction_error);
-            }
-            self.store.compaction_rounds.fetch_add((has_paused || !is_due).into(), Relaxed);
+            self.compact_if_due(&mut last);
         }
+    }
+
+    fn compact_if_due(&self, last: &mut LastSurvey) {
+        self.store.sweep();
+        let (requests, layers) = (self.store.survey_requests.load(Relaxed), self.store.layers());
+        let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
+        let triggers = (self.log.cold_removals(), self.log.deleted(), requests, corrupt);
+        let awaited = self.awaited_bytes.load(Relaxed);
+        let is_erasing = self.is_erasing();
+        let is_due = (awaited > 0 && self.can_cluster(awaited))
+            || last.idle_at.is_none_or(|(seen, count)| {
+                seen != triggers || layers.len() > count + policy::MERGED_MAX.min(count / 8)
+            });
+        let is_consistent =
+            || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
+        // W12: appends wait for the next survey.
+        let is_urgent = self.store.scratch.budget.lock().exhausted || is_erasing;
+        let has_paused = last.ended.elapsed() >= if is_urgent { last.pause.min(RETRY) } else { last.pause };
+        if (is_erasing || !layers.is_empty() && is_due) && has_paused && is_consistent() {
+            let result = self.compact();
+            *last = LastSurvey {
+                idle_at: matches!(result, Ok((0, _))).then_some((triggers, layers.len())),
+                ended: Instant::now(),
+                pause: result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took)),
+            };
+            self.report(result.map(drop), &self.store.compaction_error);
+        }
+        self.store.compaction_rounds.fetch_add((has_paused || !is_due).into(), Relaxed);
     }
 
     /// Surveys the layers, and rewrites those for which it pays. Returns the number of new or postponed ones, and the
@@ -366,3 +388,6 @@ impl Worker {
         Ok(usage)
     }
 }
+
+#[cfg(test)]
+mod tests;
