@@ -2,6 +2,7 @@
 #![allow(deprecated)]
 
 pub(crate) mod calls;
+pub(crate) mod config;
 mod lookups;
 mod messages;
 pub(crate) mod planned;

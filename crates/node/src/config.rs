@@ -9,8 +9,10 @@ use headwater_settings::{SettingError, de};
 use serde_json::Value;
 use thiserror::Error;
 
+#[allow(deprecated)]
+pub use crate::compat::config::{load, load_with_sources};
 pub use common::{Anonymous, Common, Fsync, Switch};
-pub use load::{load, load_grouped, load_with_sources, set_version};
+pub use load::{load_grouped, set_version};
 pub(crate) use log_filter::LogFilter;
 
 /// An invalid configuration. The text names the setting.
@@ -43,9 +45,17 @@ impl Setting {
 }
 
 /// Settings that `--help` lists under one heading.
+#[non_exhaustive]
 pub struct Group {
     /// The heading.
     pub heading: &'static str,
     /// The settings' keys in their order, separated by spaces.
     pub keys: &'static str,
+}
+
+impl Group {
+    /// A group with these values.
+    pub const fn new(heading: &'static str, keys: &'static str) -> Group {
+        Group { heading, keys }
+    }
 }

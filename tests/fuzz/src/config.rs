@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::time::Instant;
 
 use clap::Command;
-use headwater_node::config::{Common, load};
+use headwater_node::config::{Common, load_grouped};
 
 /// Zeros separate flags and, last, the file. A flag's first byte says which it is.
 pub(crate) fn run(input: &[u8]) {
@@ -26,7 +26,10 @@ pub(crate) fn run(input: &[u8]) {
     let flags = flags.iter().map(|(key, value)| format!("--{}={value}", key.replace('_', "-")).into());
     let args = [OsString::from("node"), "--config".into(), path.into()].into_iter().chain(flags);
     let defaults = Common::new("node", "127.0.0.1:0");
-    let Ok(config) = load(Command::new("node"), args, &[&Common::SETTINGS], &defaults) else { return };
+    let Ok((config, _)) = load_grouped(Command::new("node"), args, [], &[&Common::SETTINGS], &[], &defaults)
+    else {
+        return;
+    };
     if config.validate().is_ok() {
         let _ = (config.data_dir(), config.archive());
         // As for every request whose client does not say how long it waits.

@@ -51,31 +51,10 @@ pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }
 
-/// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, the environment and
-/// `args`.
+/// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, `variables` and `args`.
+/// Also returns the source of each value, for later errors.
 ///
-/// Exits the process on `--help` or an unknown flag.
-pub fn load<C: Serialize + DeserializeOwned>(
-    command: Command,
-    args: impl IntoIterator<Item = OsString>,
-    settings: &[&[Setting]],
-    defaults: &C,
-) -> Result<C, ConfigError> {
-    load_with_sources(command, args, std::env::vars_os(), settings, defaults).map(|(config, _)| config)
-}
-
-/// Like [`load`], with an explicit environment. Also returns the source of each value, for later errors.
-pub fn load_with_sources<C: Serialize + DeserializeOwned>(
-    command: Command,
-    args: impl IntoIterator<Item = OsString>,
-    variables: impl IntoIterator<Item = (OsString, OsString)>,
-    settings: &[&[Setting]],
-    defaults: &C,
-) -> Result<(C, Given), ConfigError> {
-    load_grouped(command, args, variables, settings, &[], defaults)
-}
-
-/// Like [`load_with_sources`], and lists the settings of `groups` under their headings in `--help`.
+/// Exits the process on an unknown flag, or on `--help`, which lists the settings of `groups` under their headings.
 pub fn load_grouped<C: Serialize + DeserializeOwned>(
     command: Command,
     args: impl IntoIterator<Item = OsString>,
@@ -176,7 +155,7 @@ mod tests {
     #[test]
     fn the_help_follows_the_groups() {
         let settings = ["a", "b", "c", "d"].map(|key| Setting(key, "N", "Summary"));
-        let groups = [Group { heading: "First", keys: "c a" }, Group { heading: "Second", keys: "b" }];
+        let groups = [Group::new("First", "c a"), Group::new("Second", "b")];
         let mut command = with_flags(Command::new("node"), &[&settings], &groups, &Value::Null);
         for help in [command.render_help(), command.render_long_help()].map(|help| help.to_string()) {
             let mut words = help.split_whitespace();

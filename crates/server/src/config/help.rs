@@ -12,29 +12,29 @@ pub(super) const ALL_SETTINGS: &[&[Setting]] = &[
 ];
 
 pub(super) const GROUPS: &[Group] = &[
-    Group { heading: "Node", keys: "name cluster log ready_file deadline session_threads" },
-    Group {
-        heading: "Network",
-        keys: "listen advertise pg_listen pg_forward_writes http_listen http_api http_origins http_hosts \
-               connections_max transport rdma rdma_tos busy_poll",
-    },
-    Group { heading: "Authentication and TLS", keys: "secret_file users tls_cert tls_key tls_ca anonymous" },
-    Group {
-        heading: "Storage",
-        keys: "data_dir segment_bytes log_format_max retention_every checkpoint_bytes disk_headroom \
-               log_keep_bytes archive archive_every scrub_every feed_wal direct_io fsync",
-    },
-    Group { heading: "Memory and history", keys: "memory_quota evict_above offload_above" },
-    Group {
-        heading: "Discovery and failover",
-        keys: "voter peers rw etcd etcd_ttl etcd_tls_ca etcd_tls_cert etcd_tls_key etcd_user \
-               etcd_password_file",
-    },
-    Group {
-        heading: "Commits and reads",
-        keys: "commit commit_when_short ring_bytes entry_bytes_max in_flight_max lease read_lease \
-               read_lease_duration embedded_max embedded_read_leases shard_slots page_slots page_entries",
-    },
+    Group::new("Node", "name cluster log ready_file deadline session_threads"),
+    Group::new(
+        "Network",
+        "listen advertise pg_listen pg_forward_writes http_listen http_api http_origins http_hosts \
+         connections_max transport rdma rdma_tos busy_poll",
+    ),
+    Group::new("Authentication and TLS", "secret_file users tls_cert tls_key tls_ca anonymous"),
+    Group::new(
+        "Storage",
+        "data_dir segment_bytes log_format_max retention_every checkpoint_bytes disk_headroom \
+         log_keep_bytes archive archive_every scrub_every feed_wal direct_io fsync",
+    ),
+    Group::new("Memory and history", "memory_quota evict_above offload_above"),
+    Group::new(
+        "Discovery and failover",
+        "voter peers rw etcd etcd_ttl etcd_tls_ca etcd_tls_cert etcd_tls_key etcd_user \
+         etcd_password_file",
+    ),
+    Group::new(
+        "Commits and reads",
+        "commit commit_when_short ring_bytes entry_bytes_max in_flight_max lease read_lease \
+         read_lease_duration embedded_max embedded_read_leases shard_slots page_slots page_entries",
+    ),
 ];
 
 /// The settings that this crate adds.
