@@ -65,6 +65,16 @@ async fn append_all(rw: &Node, prefix: &str, mut bytes: u64) {
     .await;
 }
 
+/// Keeps the disk full until the history files hold only live entries. Their format adds about a twentieth.
+async fn until_compacted(rw: &Node) {
+    eventually("the space of the removed entries is freed", async || {
+        append_until_refused(rw, "new/", DISK_BYTES).await;
+        let report = rw.report().await;
+        (report.history.unwrap().disk_bytes < report.status.data_bytes / 100 * 106).then_some(())
+    })
+    .await;
+}
+
 /// The paths and contents of the segments that start before `end`, oldest first.
 fn segments_before(data_dir: &str, end: Lsn) -> Vec<(PathBuf, Vec<u8>)> {
     let limit = Path::new(data_dir).join(format!("{:020}.wal", end.get()));
@@ -98,7 +108,7 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
             cluster.crash_rw().await;
             append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await;
         }
-        let client = client(&cluster).await;
+        let (client, full) = (client(&cluster).await, cluster.rw.status().await.data_bytes);
         match round {
             0 => _ = client.delete(&name("old/0")).await.unwrap(),
             1 => {
@@ -107,7 +117,11 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
             }
             _ => _ = client.set_retention(&RetentionPolicy::new("old/2").with_max_entries(1)).await.unwrap(),
         }
-        append_all(&cluster.rw, "new/", 1400 << 10).await;
+        cluster.rw.until("the entries are removed", |status| status.data_bytes < full - (1600 << 10)).await;
+        // Not all of that is certain to fit again: the last appends may have gone into the headroom, which also grows
+        // with the largest history file.
+        append_all(&cluster.rw, "new/", 600 << 10).await;
+        until_compacted(&cluster.rw).await;
     }
     let kept = async |node| {
         direct(node).await.scan(&name("old/4"), seqno(0), 100_000, Strong, PATIENCE).await.unwrap().entries
