@@ -25,6 +25,9 @@ use crate::{
     Report, Unverified, Wal, Words, check_log,
 };
 
+// The released type has this trait. Only its weak references to the state, which the disk budget reads, lack it.
+impl std::panic::UnwindSafe for DataDir {}
+
 // A type alias would break `use RecordV2::Commit`. The compiler does not warn about a deprecated re-export.
 #[deprecated(note = "use `AnyRecord`")]
 #[doc(hidden)]

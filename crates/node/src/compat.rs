@@ -29,6 +29,10 @@ use crate::{
 pub use calls::{Answer, AnswerV2, Call, Next, unsupported};
 use messages::{first_version, reply};
 
+// The released type has these traits. Only the variant for views, which is newer, lacks them.
+impl std::panic::UnwindSafe for Operation {}
+impl std::panic::RefUnwindSafe for Operation {}
+
 #[deprecated(note = "use `unblock`")]
 #[doc(hidden)]
 pub async fn offload<T>(work: impl FnOnce() -> T) -> T {

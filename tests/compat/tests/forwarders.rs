@@ -52,6 +52,14 @@ mod renamed {
     };
 }
 
+/// Auto traits that released types would have lost through new fields.
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe>() {}
+    is_unwind_safe::<headwater_wal::DataDir>();
+    is_unwind_safe::<headwater_node::Operation>();
+    is_unwind_safe::<&headwater_node::Operation>();
+};
+
 /// Calling it needs an RDMA device.
 type VerbsLink = fn(verbs::Side, TcpStream, Vec<Export>, Duration) -> Result<Arc<dyn Link>, LinkError>;
 const _: VerbsLink = verbs::link;
