@@ -93,7 +93,7 @@ spec:
       containers:
         - name: node
           # Build it with deploy/container/Containerfile, and prefix the name of your registry.
-          image: headwater:0.1.2
+          image: headwater:0.1.3
           env:
             - name: POD_NAMESPACE
               valueFrom:
@@ -177,7 +177,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: headwater}
       containers:
         - name: node
-          image: headwater:0.1.2
+          image: headwater:0.1.3
           env:
             - name: POD_NAMESPACE
               valueFrom:
