@@ -6,7 +6,7 @@
 //! | `lock` | locked by the process that has the directory open |
 //! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
 //! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode and the doubt (`data_dir/small_files.rs`) |
-//! | `pledge`, `members`, `commit`, `doubt`, `state.creating` | the same, up to log format 3 |
+//! | `pledge`, `members`, `commit`, `doubt`, `restored-commit`, `state.creating` | the same, up to log format 3 |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
@@ -26,10 +26,12 @@ mod adopt;
 mod clock_file;
 mod doubt;
 mod node_file;
+pub(crate) mod read_only;
 mod reuse;
 mod separate;
 mod small_files;
 mod state;
+pub(crate) mod stored_mode;
 
 use std::fs::{self, File};
 use std::io;
@@ -245,12 +247,7 @@ impl DataDir {
     /// Where this node's log starts, even if its first segment covers earlier LSNs: the start LSN of the
     /// checkpoint that it took from another node, or zero.
     pub fn origin(&self) -> Result<Lsn, OpenError> {
-        let file = self.path.join(ORIGIN_FILE);
-        match fs::read(&file) {
-            Ok(json) => parse(file, &json),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Lsn::ZERO),
-            Err(error) => Err(FileError::of("read", &file)(error).into()),
-        }
+        read_origin(&self.path)
     }
 
     fn set_origin(&self, origin: Lsn) -> Result<(), FileError> {
@@ -346,6 +343,15 @@ impl DataDir {
         *node = NodeFile::read_or_create(&self.path, &self.files)?;
         *self.checkpoint_request.lock() = Lsn::ZERO;
         Ok(Some(target))
+    }
+}
+
+fn read_origin(dir: &Path) -> Result<Lsn, OpenError> {
+    let file = dir.join(ORIGIN_FILE);
+    match fs::read(&file) {
+        Ok(json) => parse(file, &json),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Lsn::ZERO),
+        Err(error) => Err(FileError::of("read", &file)(error).into()),
     }
 }
 

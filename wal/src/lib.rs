@@ -49,6 +49,13 @@ pub mod checkpoint;
 pub mod layers;
 mod compat;
 
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::data_dir::read_only::{LogEnd, ReadOnlyDir};
+    pub use crate::data_dir::stored_mode::{StoredMode, reset_for_new_cluster, restored_mode};
+}
+
 pub use append::Appender;
 pub use bounded::RecoveredState;
 #[allow(deprecated)]

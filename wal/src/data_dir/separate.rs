@@ -16,21 +16,22 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::node_file::NodeFile;
-use super::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, write_durably};
+use super::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, RESTORED_COMMIT, write_durably};
 use super::state::{Texts, decode, encode};
 use crate::error::FileError;
 use crate::segment::{STATE_COPY, remove_if_exists};
 
 type Validator = fn(&str) -> bool;
-const FILES: [(&str, Validator); 5] = [
+const FILES: [(&str, Validator); 6] = [
     (NODE, |text| NodeFile::parse(text).is_some()),
     (PLEDGE, is_json::<Pledge>),
     (MEMBERS, is_json::<WithFormats<Members>>),
     (COMMIT, is_json::<Option<CommitMode>>),
     (DOUBT, is_json::<Option<Epoch>>),
+    (RESTORED_COMMIT, is_json::<Option<CommitMode>>),
 ];
 /// The files that a directory with one state does not have.
-const REPLACED: [&str; 5] = [STATE_COPY, MEMBERS, PLEDGE, COMMIT, DOUBT];
+const REPLACED: [&str; 6] = [STATE_COPY, MEMBERS, PLEDGE, COMMIT, DOUBT, RESTORED_COMMIT];
 
 fn is_json<T: DeserializeOwned>(text: &str) -> bool {
     serde_json::from_str::<T>(text).is_ok()
@@ -55,21 +56,7 @@ enum CopyState {
 impl SeparateFiles {
     /// Reads the files, and repairs them from the copy or the copy from them.
     pub(super) fn open(dir: &Path) -> Result<(SeparateFiles, Texts), FileError> {
-        let mut copy =
-            fs::read(dir.join(STATE_COPY)).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
-        let mut texts = Texts::new();
-        for (name, _) in FILES {
-            let path = dir.join(name);
-            let text = match (fs::read(&path), copy.remove(name)) {
-                (Ok(found), Some(expected)) if found != expected.as_bytes() => repair(&path, expected)?,
-                (Err(_), Some(expected)) => repair(&path, expected)?,
-                // Bytes that are not UTF-8 become a text that no parser accepts.
-                (Ok(found), _) => String::from_utf8(found).unwrap_or_default(),
-                (Err(error), None) if error.kind() == ErrorKind::NotFound => continue,
-                (Err(error), None) => return Err(FileError::of("read", &path)(error)),
-            };
-            texts.insert(name.into(), text);
-        }
+        let texts = read(dir, repair)?;
         let mut files = SeparateFiles { dir: dir.to_owned(), copy: CopyState::Missing };
         files.write_copy(&texts);
         Ok((files, texts))
@@ -114,6 +101,28 @@ impl SeparateFiles {
             Err(error) => self.copy_failed(&error),
         }
     }
+}
+
+/// Reads the files. One that differs from a valid copy is passed to `repair`, with the copy's text.
+pub(super) fn read(
+    dir: &Path,
+    repair: fn(&Path, String) -> Result<String, FileError>,
+) -> Result<Texts, FileError> {
+    let mut copy = fs::read(dir.join(STATE_COPY)).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default();
+    let mut texts = Texts::new();
+    for (name, _) in FILES {
+        let path = dir.join(name);
+        let text = match (fs::read(&path), copy.remove(name)) {
+            (Ok(found), Some(expected)) if found != expected.as_bytes() => repair(&path, expected)?,
+            (Err(_), Some(expected)) => repair(&path, expected)?,
+            // Bytes that are not UTF-8 become a text that no parser accepts.
+            (Ok(found), _) => String::from_utf8(found).unwrap_or_default(),
+            (Err(error), None) if error.kind() == ErrorKind::NotFound => continue,
+            (Err(error), None) => return Err(FileError::of("read", &path)(error)),
+        };
+        texts.insert(name.into(), text);
+    }
+    Ok(texts)
 }
 
 fn repair(path: &Path, expected: String) -> Result<String, FileError> {

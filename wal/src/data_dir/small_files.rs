@@ -29,6 +29,7 @@ pub(super) const PLEDGE: &str = "pledge";
 pub(super) const MEMBERS: &str = "members";
 pub(super) const COMMIT: &str = "commit";
 pub(super) const DOUBT: &str = "doubt";
+pub(super) const RESTORED_COMMIT: &str = "restored-commit";
 
 /// The first log format with one state.
 const STATE_FORMAT: u32 = EPOCH_IDS;
@@ -65,16 +66,7 @@ impl SmallFiles {
                 Inner { texts, store: Store::State(state) }
             }
             announced => {
-                let has_separate_files = announced.is_some() || separate::exist(dir);
-                let is_state_lost = || match NodeFile::read(dir) {
-                    Ok(Some(node)) => node.format >= STATE_FORMAT,
-                    Err(OpenError::Version { .. }) => false,
-                    _ => COPIES.iter().any(|name| dir.join(name).exists()),
-                };
-                if !has_separate_files && is_state_lost() {
-                    let what = "it is invalid or missing, and so is its copy state-b";
-                    return Err(OpenError::SmallFile { file: dir.join(COPIES[0]), what });
-                }
+                check_state_not_lost(dir, announced.is_some())?;
                 let (files, texts) = SeparateFiles::open(dir)?;
                 let mut inner = Inner { texts, store: Store::Separate(files) };
                 if NodeFile::of(dir, &inner.texts)?.is_some_and(|node| node.format >= STATE_FORMAT) {
@@ -174,6 +166,32 @@ impl Inner {
         self.store = Store::State(state);
         written.and_then(|()| separate::remove(dir))
     }
+}
+
+/// The texts that [`SmallFiles::open`] would find. It changes no file.
+pub(super) fn read_texts(dir: &Path) -> Result<Texts, OpenError> {
+    match State::read(dir) {
+        Some((state, texts)) if state.is_authoritative() => Ok(texts),
+        announced => {
+            check_state_not_lost(dir, announced.is_some())?;
+            Ok(separate::read(dir, |_, expected| Ok(expected))?)
+        }
+    }
+}
+
+/// Fails if a directory without an authoritative state once had one.
+fn check_state_not_lost(dir: &Path, is_announced: bool) -> Result<(), OpenError> {
+    let has_separate_files = is_announced || separate::exist(dir);
+    let is_state_lost = || match NodeFile::read(dir) {
+        Ok(Some(node)) => node.format >= STATE_FORMAT,
+        Err(OpenError::Version { .. }) => false,
+        _ => COPIES.iter().any(|name| dir.join(name).exists()),
+    };
+    if !has_separate_files && is_state_lost() {
+        let what = "it is invalid or missing, and so is its copy state-b";
+        return Err(OpenError::SmallFile { file: dir.join(COPIES[0]), what });
+    }
+    Ok(())
 }
 
 /// Makes the file `node` agree with the state. Returns whether it differed.

@@ -1,0 +1,65 @@
+//! The only part of a node's state that a restore passes on to the new cluster: the commit mode (F21).
+
+use headwater_protocol::CommitMode;
+use headwater_protocol::formats::WithFormats;
+use headwater_protocol::order::Pledge;
+
+use super::DataDir;
+use super::small_files::{COMMIT, RESTORED_COMMIT};
+use crate::error::OpenError;
+
+/// A cluster's default commit mode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct StoredMode {
+    /// The mode.
+    pub mode: CommitMode,
+    /// Whether it overrides the nodes' settings.
+    pub pinned: bool,
+}
+
+impl StoredMode {
+    /// A mode with these fields.
+    pub fn new(mode: CommitMode, pinned: bool) -> StoredMode {
+        StoredMode { mode, pinned }
+    }
+
+    /// The mode in `dir`, if it has one. This waits for a write of the node's state.
+    pub fn of(dir: &DataDir) -> Result<Option<StoredMode>, OpenError> {
+        let pinned = dir.members_with_formats()?.annotations.commit_pinned;
+        Ok(dir.commit()?.map(|mode| StoredMode { mode, pinned }))
+    }
+}
+
+/// The mode that a restore has stored for the first epoch. It applies only while [`DataDir::commit`] is `None`.
+///
+/// The two are separate, because that mode means that the node may have acknowledged writes. Without a member list, it
+/// would then not become the RW (F17).
+pub fn restored_mode(dir: &DataDir) -> Result<Option<CommitMode>, OpenError> {
+    dir.read_json(RESTORED_COMMIT)
+}
+
+/// Leaves only `commit` in the state of `dir`, which has no log. It can be repeated after a crash.
+pub fn reset_for_new_cluster(dir: &DataDir, commit: Option<StoredMode>) -> Result<(), OpenError> {
+    let list = dir.members_with_formats()?;
+    // F3: the id goes before the promise that was made under it.
+    if !list.value.nodes.is_empty() || dir.pledge()? != Pledge::default() {
+        dir.renew_node_id()?;
+        dir.clear_doubt()?;
+        dir.set_pledge(Pledge::default())?;
+    }
+    if list != WithFormats::default() {
+        dir.set_members_with_formats(&WithFormats::default())?;
+    }
+    if dir.commit()?.is_some() {
+        dir.write_json(COMMIT, &None::<CommitMode>)?;
+    }
+    let mode = commit.map(|commit| commit.mode);
+    if restored_mode(dir)? != mode {
+        dir.write_json(RESTORED_COMMIT, &mode)?;
+    }
+    if commit.is_some_and(|commit| commit.pinned) {
+        dir.pin_commit()?;
+    }
+    Ok(())
+}
