@@ -1,6 +1,7 @@
 //! The RW's archiver: uploads committed log, layers and checkpoints, and replaces what disappears from the archive.
 
 mod audit;
+mod commit_mode;
 mod erasure;
 mod health;
 mod identity;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use headwater_protocol::status::ArchiveStatus;
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_shard_log::ShardLog;
+use headwater_wal::internal::StoredMode;
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{RangeVerifier, Wal, checkpoint};
 use parking_lot::Mutex;
@@ -48,6 +50,10 @@ pub struct Archiver {
     store: Arc<LayerStore>,
     state: Option<Arc<ShardLog>>,
     every: Duration,
+    /// The mode with which the epoch started. The data directory has the next epoch's before this is dropped.
+    commit: Option<StoredMode>,
+    /// What the archive has of it. `None` unless the archive is known to be this RW's (A7).
+    archived_commit: Mutex<Option<StoredMode>>,
     archived: watch::Sender<Lsn>,
     /// Set to upload without waiting for the interval.
     hurry: watch::Sender<bool>,
@@ -62,6 +68,9 @@ impl Archiver {
     pub fn new(archive: Archive, wal: Arc<Wal>, every: Duration) -> Archiver {
         Archiver {
             archive,
+            // An RW does not start with a state that it cannot parse.
+            commit: StoredMode::of(wal.dir()).ok().flatten(),
+            archived_commit: Mutex::default(),
             wal,
             store: Arc::default(),
             state: None,
@@ -99,6 +108,9 @@ impl Archiver {
         self.hurry.send_replace(true);
         // Cannot fail, because `self` owns the sender.
         let _ = self.archived.subscribe().wait_for(|archived| *archived >= end).await;
+        if let Err(error) = self.archive_pin().await {
+            warn!(%error, "cannot archive the commit mode");
+        }
         while self.status().has_gap {
             sleep(POLL_MIN).await;
         }
@@ -158,6 +170,7 @@ impl Archiver {
             for _ in 0..if is_failing { PROBES_PER_FAILED_AUDIT } else { PROBES_PER_AUDIT } {
                 let probe_at = Instant::now() + self.every.clamp(POLL_MIN, PROBE_MAX);
                 loop {
+                    self.archive_pin().await?;
                     self.archive_new_checkpoint(&mut inventory).await?;
                     self.archive_layers(&mut inventory).await?;
                     self.supersede_erased(&mut inventory).await?;

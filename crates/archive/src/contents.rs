@@ -8,6 +8,7 @@ use headwater_protocol::{EpochStart, History, Lsn};
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
+use crate::commit_mode::ModeObject;
 use crate::names::{EpochDir, ObjectName};
 use crate::{ArchivedLayer, coverage};
 
@@ -57,10 +58,14 @@ pub(crate) enum Object {
     Log(LogObject),
     Checkpoint(Checkpoint),
     Layer(ArchivedLayer),
+    Mode(ModeObject),
 }
 
 impl Object {
     pub(crate) fn of(object: ObjectMeta) -> Option<Object> {
+        if let Some(mode) = ModeObject::at(&object.location) {
+            return Some(Object::Mode(mode));
+        }
         let uploaded_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
         Some(match ObjectName::parse(object.location.filename()?)? {
             ObjectName::History => Object::History(object),
@@ -92,6 +97,8 @@ pub(crate) struct Contents {
     pub(crate) dirs: BTreeMap<EpochDir, EpochObjects>,
     /// Of every history. They do not count as objects of `dirs`, because they outlast their epoch's log.
     pub(crate) layers: Vec<ArchivedLayer>,
+    /// These do not count either, because a prune by an earlier release leaves them.
+    pub(crate) modes: BTreeMap<EpochDir, Vec<ModeObject>>,
 }
 
 impl Contents {
@@ -103,6 +110,7 @@ impl Contents {
             Object::Log(log) => objects.or_default().log.push(log),
             Object::Checkpoint(checkpoint) => objects.or_default().checkpoints.push(checkpoint),
             Object::Layer(layer) => self.layers.push(layer),
+            Object::Mode(mode) => self.modes.entry(dir).or_default().push(mode),
         }
     }
 

@@ -114,6 +114,9 @@ impl Archive {
     }
 
     fn layers_path(&self, dir: EpochDir) -> Path {
+        if dir == EpochDir::DATA_DIR {
+            return self.root.clone().join(DIRECTORY);
+        }
         self.root.clone().join(dir.to_string()).join(DIRECTORY)
     }
 

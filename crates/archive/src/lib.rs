@@ -17,6 +17,7 @@
 
 mod archiver;
 mod branches;
+mod commit_mode;
 mod compat;
 mod contents;
 mod coverage;
@@ -59,6 +60,13 @@ pub use crate::prune::PrunePlan;
 pub use crate::restore::{Restored, Salvaged, Until};
 pub use crate::shared::Catalog;
 pub use crate::verify::{RestorableRange, Verification};
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::restore::data_copy::{CopyListing, DataCopy};
+    pub use crate::restore::request::{Outcome, Request};
+}
 
 /// One cluster's archive.
 #[derive(Clone, Debug)]

@@ -25,6 +25,10 @@ pub(crate) struct EpochDir {
 }
 
 impl EpochDir {
+    /// Stands for the root of a data directory, which keeps its layers as an epoch's directory does. It sorts last, so
+    /// its copy of a layer is preferred.
+    pub(crate) const DATA_DIR: EpochDir = EpochDir { epoch: Epoch::MAX, node: Uuid::max(), id: None };
+
     pub(crate) fn of(start: &EpochStart) -> EpochDir {
         EpochDir { epoch: start.epoch, node: start.node, id: start.id() }
     }

@@ -54,6 +54,8 @@ impl PrunePlan {
             let history = objects.history.iter().filter(|_| is_earlier);
             rest.extend(history.map(|object| (&object.location, object.size)));
         }
+        let modes = contents.modes.iter().filter(|(dir, _)| dir.epoch < base.epoch);
+        rest.extend(modes.flat_map(|(_, objects)| objects).map(|object| (&object.path, 0)));
         let all = checkpoints.iter().chain(&rest);
         let bytes = all.clone().map(|(_, bytes)| bytes).sum();
         PrunePlan {
@@ -150,6 +152,7 @@ impl Archive {
         // A7: these may be another cluster's only copies.
         contents.dirs.retain(|dir, _| !unknown.contains(dir));
         contents.layers.retain(|layer| !unknown.contains(&layer.dir));
+        contents.modes.retain(|dir, _| dir.is_in(&log.history) || contents.dirs.contains_key(dir));
         let unknown_directories = Vec::from_iter(unknown.iter().map(ToString::to_string));
         let (layers, mut missing) = (contents.layers_of(&log.history), None);
         // No point before `expired_to` has to stay restorable, and every point from `retained` on has to.

@@ -1,25 +1,29 @@
 //! Point-in-time restore into the data directory of a new cluster.
 
+pub(crate) mod data_copy;
+mod destination;
+mod layers;
 mod offload;
+pub(crate) mod request;
 mod salvage;
 mod staging;
 
-use std::fs;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::checkpoint::{self, Metadata};
-use headwater_wal::{AnyRecord, AnyRecordInfo, DataDir, OpenError};
-use tracing::{info, warn};
+use headwater_wal::{AnyRecord, AnyRecordInfo, OpenError, checkpoint};
+use tracing::warn;
 use uuid::Uuid;
 
+use self::destination::{Destination, Point};
+use self::layers::Layers;
+use self::request::{Outcome, Request};
 pub use self::salvage::Salvaged;
 use self::staging::Staging;
 use crate::contents::{Checkpoint, Contents, Extent};
 use crate::history::warn_skipped;
-use crate::names::EpochDir;
-use crate::{Archive, ArchiveError, ArchivedLayer, Log, coverage};
+use crate::{Archive, ArchiveError, Log};
 
 /// Which state is restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,23 +81,12 @@ struct Replay {
     damage: Option<ArchiveError>,
 }
 
-/// The archive's layers, less those that a download has found corrupt or deleted.
-struct Layers {
-    usable: Vec<ArchivedLayer>,
-    corruption: Vec<ArchiveError>,
-    /// Whether a range without a valid layer becomes a missing one, instead of failing the attempt.
-    accepts_gaps: bool,
-    /// If the restore offloads: those for which the current attempt has stubs.
-    offloaded: Option<Vec<ArchivedLayer>>,
-}
-
 /// What all attempts of one restore share.
 struct Job<'a> {
     archive: &'a Archive,
     contents: Contents,
     log: Log,
-    dir: DataDir,
-    offload_to: Option<&'a Archive>,
+    to: Destination<'a>,
     target: Target,
     /// Why the requested time is ambiguous.
     doubts: Vec<String>,
@@ -105,6 +98,7 @@ impl Archive {
     /// Every byte is verified, and from log format 3 on, older entries go to history files instead of memory.
     /// `progress` receives the bytes fetched and their total. If a time is ambiguous, the likeliest point is restored,
     /// and the reasons are returned too. With `offload_to`, the history files go to that archive instead of `dir`.
+    /// The new cluster has the commit mode of that point, if the archive records it.
     ///
     /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
     /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
@@ -116,7 +110,18 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(Restored, Vec<String>), ArchiveError> {
-        let job = Job::new(self, dir, offload_to, until).await?;
+        let request = Request { offload_to, until, ..Request::new(dir) };
+        let data = request.restore_archive(self, progress).await?.log_warnings();
+        Ok((data.restored, data.ambiguities))
+    }
+
+    async fn restore_completely(
+        &self,
+        request: Request<'_>,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<Outcome, ArchiveError> {
+        let until = request.until;
+        let job = Job::new(self, request).await?;
         let (mut layers, mut why) = (job.layers(false), ArchiveError::Nothing);
         for begin in job.bases() {
             let (extents, end) = job.log_from(begin);
@@ -129,12 +134,9 @@ impl Archive {
                 continue;
             }
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
-            let (staging, rest) = (Staging::new(&job.dir, whole)?, replay_bytes(begin, &extents));
+            let (staging, rest) = (Staging::new(&job.to.dir, whole)?, replay_bytes(begin, &extents));
             let advance = |fetched, total| progress(fetched, total + rest);
-            let fetched = match self
-                .restore_layers(&staging, &mut layers, layers_end, job.target.lsn.min(end), advance)
-                .await?
-            {
+            let fetched = match layers.fetch(&staging, layers_end, job.target.lsn.min(end), advance).await? {
                 Ok(fetched) => fetched,
                 Err(gap) => {
                     let remark = "`headwater archive verify` lists what can be restored, and `headwater restore \
@@ -164,95 +166,24 @@ impl Archive {
                 return Err(ArchiveError::TooShort { end });
             }
             let progress = |done, total| progress(rest + done, rest + total);
-            let restored = job.finish(&staging, &replay, &layers, is_cut_short, progress).await?;
-            return Ok((restored, job.doubts.clone()));
+            return job.finish(&staging, &replay, &layers, is_cut_short, progress).await;
         }
         Err(why)
-    }
-
-    /// Fetches layers up to `end` for a replay that stops at `lsn`. Returns their size, or a range without a valid one.
-    async fn restore_layers(
-        &self,
-        staging: &Staging,
-        layers: &mut Layers,
-        end: Lsn,
-        lsn: Lsn,
-        progress: impl Fn(u64, u64),
-    ) -> Result<Result<u64, Range<Lsn>>, ArchiveError> {
-        let mut fetched = 0;
-        layers.offloaded.iter_mut().for_each(Vec::clear);
-        'choose: loop {
-            let (chosen, gaps) = coverage::available(&layers.usable, staging.store.end()..end, lsn);
-            if let Some(gap) = gaps.into_iter().next().filter(|_| !layers.accepts_gaps) {
-                return Ok(Err(gap));
-            }
-            let total = fetched + chosen.iter().map(|layer| layer.bytes).sum::<u64>();
-            for layer in chosen {
-                progress(fetched, total);
-                match self.restore_layer(staging, layers, &layer).await {
-                    Err(error) if error.is_corruption() || error.is_not_found() => {
-                        warn!(%error, "skipping an unreadable history file in the archive");
-                        layers.usable.retain(|other| *other != layer);
-                        layers.corruption.extend(Some(error).filter(ArchiveError::is_corruption));
-                        continue 'choose;
-                    }
-                    restored => restored?,
-                }
-                fetched += layer.bytes;
-            }
-            staging.store.require(end);
-            return Ok(Ok(fetched));
-        }
-    }
-
-    /// Verifies `layer`, and extends the store with it or its stub. A range before it is marked as missing.
-    async fn restore_layer(
-        &self,
-        staging: &Staging,
-        layers: &mut Layers,
-        layer: &ArchivedLayer,
-    ) -> Result<(), ArchiveError> {
-        let Some(offloaded) = &mut layers.offloaded else {
-            let file = self.fetch_layer(layer, &staging.path).await?;
-            staging.store.require(layer.name.from);
-            staging.store.extend(&file)?;
-            // The file is still there if only a part of it was copied.
-            let _ = fs::remove_file(&file.path);
-            return Ok(());
-        };
-        let file = self.verified_copy(layer).await?;
-        staging.store.require(layer.name.from);
-        staging.store.extend_offloaded(&[layer.name])?;
-        offloaded.push(layer.clone());
-        if layers.accepts_gaps {
-            staging.fill_last_stub(&file)?;
-        }
-        Ok(())
     }
 }
 
 impl<'a> Job<'a> {
-    async fn new(
-        archive: &'a Archive,
-        dir: &Path,
-        offload_to: Option<&'a Archive>,
-        until: Until,
-    ) -> Result<Job<'a>, ArchiveError> {
+    async fn new(archive: &'a Archive, request: Request<'a>) -> Result<Job<'a>, ArchiveError> {
         let mut contents = archive.stable_contents().await?;
         let log = archive.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
-        let dir = DataDir::open(dir)?;
-        if dir.has_log()? {
-            return Err(ArchiveError::NotEmpty(dir.path().display().to_string()));
-        }
-        if let Some(target) = offload_to {
-            target.check_unused(|other| other.node == dir.node()).await?;
-        }
+        let to = Destination::open(request).await?;
+        let until = request.until;
         let (lsn, doubts) = match until {
             Until::End => (Lsn::new(u64::MAX), Vec::new()),
             Until::Lsn(lsn) => (lsn, Vec::new()),
             Until::Time(time_ms) => archive.find_time(&contents, &log.history, time_ms).await?,
         };
-        Ok(Job { archive, contents, log, dir, offload_to, target: Target { until, lsn }, doubts })
+        Ok(Job { archive, contents, log, to, target: Target { until, lsn }, doubts })
     }
 
     /// The checkpoints up to the target, newest first, and then the start of the log.
@@ -261,10 +192,11 @@ impl<'a> Job<'a> {
         checkpoints.filter(|checkpoint| checkpoint.whole <= self.target.lsn).map(Some).chain([None]).collect()
     }
 
-    fn layers(&self, accepts_gaps: bool) -> Layers {
-        let (usable, offloaded) =
-            (self.contents.layers_of(&self.log.history), self.offload_to.map(|_| Vec::new()));
-        Layers { usable, corruption: Vec::new(), accepts_gaps, offloaded }
+    fn layers(&self, accepts_gaps: bool) -> Layers<'a> {
+        let usable = self.contents.layers_of(&self.log.history);
+        let mut layers = Layers::new(self.archive, usable, self.to.request.offload_to.is_some());
+        layers.accepts_gaps = accepts_gaps;
+        layers
     }
 
     /// The log after `begin` up to the first gap, and its end.
@@ -327,42 +259,32 @@ impl<'a> Job<'a> {
         Ok(Replay { last, is_over, damage })
     }
 
-    /// Copies the offloaded layers, and writes the checkpoint from which the new cluster's RW starts.
     async fn finish(
         &self,
         staging: &Staging,
         replay: &Replay,
-        layers: &Layers,
+        layers: &Layers<'_>,
         is_cut_short: bool,
         progress: impl Fn(u64, u64),
-    ) -> Result<Restored, ArchiveError> {
-        let (dir, from) = (&self.dir, replay.last);
-        if from.lsn == Lsn::ZERO {
-            return Err(ArchiveError::Nothing);
-        }
-        if from.lsn < staging.store.horizon() {
-            return Err(ArchiveError::TooShort { end: from.lsn });
-        }
-        if let Some((target, offloaded)) = self.offload_to.zip(layers.offloaded.as_ref()) {
-            let own = EpochDir { epoch: from.epoch, node: dir.node(), id: None };
-            self.archive.copy_layers(offloaded, target, own, progress).await?;
-        }
-        let Log { cluster, segment_bytes, mut history, .. } = self.log.clone();
-        let had_layers = self.contents.layers.iter().any(|layer| layer.is_in(&history))
-            || self.contents.checkpoints_of(&history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
-        history.0.retain(|epoch| epoch.epoch <= from.epoch);
-        if let Some(current) = history.0.last_mut() {
-            // The new cluster has no leases to wait for, and this directory's node is its first RW.
-            (current.node, current.lease_ms) = (dir.node(), 0);
-        }
-        let cluster_id = Uuid::new_v4();
-        let about = Metadata { cluster, cluster_id, segment_bytes, history, from };
-        let checkpoint::Info { shards, entries, data_bytes, .. } =
-            staging.install(dir, &about, had_layers)?;
-        info!(dir = %dir.path().display(), lsn = %from.lsn, "restored");
-        let (cluster, lsn, time_ms) = (about.cluster, from.lsn, from.time_ms);
-        let is_last = !replay.is_over;
-        Ok(Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes })
+    ) -> Result<Outcome, ArchiveError> {
+        let history = &self.log.history;
+        let had_layers = self.contents.layers.iter().any(|layer| layer.is_in(history))
+            || self.contents.checkpoints_of(history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
+        let mut warnings = Vec::new();
+        let commit = self.to.request.choose_mode(&mut warnings, |warnings| {
+            self.archive.mode_at(&self.contents, history, replay.last.epoch, warnings)
+        })?;
+        let point = Point {
+            log: self.log.clone(),
+            last: replay.last,
+            commit,
+            had_layers,
+            is_cut_short,
+            is_last: !replay.is_over,
+        };
+        let mut data = self.to.finish(staging, layers, point, progress).await?;
+        data.ambiguities.clone_from(&self.doubts);
+        Ok(Outcome { data, commit, warnings })
     }
 }
 

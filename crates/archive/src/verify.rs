@@ -82,6 +82,9 @@ impl Archive {
         let log = self.salvage_log(&mut contents, |error| found.problems.push(error.to_string())).await?;
         if let Some(log) = log {
             self.find_ranges(&contents, &log, &mut found, progress).await?;
+            for dir in contents.modes.keys().filter(|dir| dir.is_in(&log.history)) {
+                found.problems.extend(self.mode_in(&contents, *dir).err().map(|error| error.to_string()));
+            }
             // Retention leaves unusable objects before the oldest range. Those are not a problem.
             let due_ms = now_ms().saturating_sub(LOG_DELAY_MAX.as_millis() as u64);
             let is_due = |checkpoint: &&Checkpoint| checkpoint.uploaded_ms < due_ms;

@@ -172,7 +172,7 @@ enum Command {
     /// Erase all deleted and truncated entries from the files of every node
     #[command(after_long_help = help!("erase"))]
     Erase(erase::EraseArgs),
-    /// Restore an archive to an LSN or a point in time, or list its contents
+    /// Build a new cluster from an archive or a copied data directory
     #[command(after_long_help = help!("restore", "epochs"))]
     Restore(restore::RestoreArgs),
     /// Verify or prune an archive

@@ -1,12 +1,16 @@
 //! `headwater restore`.
 
+mod list;
+
 use std::path::PathBuf;
 
 use clap::Args;
+use headwater_archive::internal::{DataCopy, Outcome, Request};
 use headwater_archive::{Archive, ArchiveError, Restored, Salvaged, Until};
-use headwater_protocol::Lsn;
 use headwater_protocol::text::{Name, needs_escape};
-use headwater_wal::layers::cover;
+use headwater_protocol::{CommitMode, Lsn};
+use headwater_wal::OpenError;
+use headwater_wal::internal::StoredMode;
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -21,10 +25,10 @@ const LISTED_MAX: usize = 20;
 /// What to restore, and where to.
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The archive: a directory or s3://BUCKET/PREFIX
+    /// The archive (a directory or s3://BUCKET/PREFIX), or a copy of a data directory
     #[arg(env = "HEADWATER_ARCHIVE")]
     archive: String,
-    /// The data directory to create for the new cluster's RW; without it, the archive's contents are listed
+    /// The data directory to create for the new cluster's RW; without it, the source's contents are listed
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Restore the changes up to this LSN
@@ -36,9 +40,15 @@ pub(crate) struct RestoreArgs {
     /// Copy the history files to this new, empty archive instead of DIR, for a cluster with shared storage
     #[arg(long, value_name = "ARCHIVE", requires = "to")]
     offload_to: Option<String>,
-    /// If the archive is damaged, restore all that is readable and list what is lost
+    /// If the source is damaged, restore all that is readable and list what is lost
     #[arg(long, requires = "to")]
     salvage: bool,
+    /// The new cluster's commit mode, instead of the original's; with local, one node serves alone
+    #[arg(long, value_name = "MODE", requires = "to")]
+    commit_mode: Option<CommitMode>,
+    /// The original's archive, for the history files that a copied data directory lacks; it is only read
+    #[arg(long, value_name = "ARCHIVE", requires = "to")]
+    history_from: Option<String>,
 }
 
 pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure> {
@@ -47,7 +57,16 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
     if let Err(error) = archive.check_directory().await {
         out.note(error);
     }
-    let Some(to) = args.to else { return list(out, &args.archive, &archive).await };
+    let copy = DataCopy::at(&archive).await?;
+    let Some(to) = args.to else { return list::run(out, &args.archive, &archive, copy.as_ref()).await };
+    if copy.is_none() && args.history_from.is_some() {
+        let why = format!(
+            "--history-from applies only to a data directory, and {} is not one",
+            Name(&args.archive)
+        );
+        return Err(Failure::Usage(why));
+    }
+    let source = if copy.is_some() { "directory" } else { "archive" };
     let until = match (args.lsn, args.time) {
         (Some(lsn), _) => Until::Lsn(Lsn::new(lsn)),
         (None, Some(Time { unix_ms, assumes_utc })) => {
@@ -58,25 +77,35 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         (None, None) => Until::End,
     };
     let offload_to = args.offload_to.as_deref().map(Archive::open).transpose()?;
+    let history_from = args.history_from.as_deref().map(Archive::open).transpose()?;
+    let mut request = Request::new(&to);
+    request.offload_to = offload_to.as_ref();
+    request.until = until;
+    request.salvage = args.salvage;
+    request.commit = args.commit_mode;
     let progress = out.progress("restore", 0);
     let advance = |done, total| progress.set_of(done, total);
-    let (restored, doubts, salvaged) = if args.salvage {
-        let salvaged = archive.salvage_into(&to, offload_to.as_ref(), until, advance).await?;
-        (salvaged.restored.clone(), salvaged.ambiguities.clone(), Some(salvaged))
-    } else {
-        let restored = archive.restore_into(&to, offload_to.as_ref(), until, advance).await;
-        restored.map(|(restored, doubts)| (restored, doubts, None)).map_err(suggest_salvage)?
+    let outcome = match &copy {
+        Some(copy) => copy.restore(request, history_from.as_ref(), advance).await,
+        None => request.restore_archive(&archive, advance).await,
     };
     drop(progress);
+    let Outcome { data, commit, warnings, .. } =
+        outcome.map_err(|error| if args.salvage { error.into() } else { with_advice(error, source) })?;
+    let doubts = &data.ambiguities;
+    let salvaged = args.salvage.then_some(&data);
     let Restored { cluster, cluster_id, lsn, time_ms, is_cut_short, is_last, shards, entries, data_bytes } =
-        restored;
+        data.restored.clone();
     let mut json = json!({
         "dir": to.display().to_string(), "cluster": cluster, "cluster_id": cluster_id,
         "lsn": lsn, "time_ms": time_ms, "is_cut_short": is_cut_short, "is_last": is_last,
         "shards": shards, "entries": entries, "data_bytes": data_bytes,
         "requested_time_ms": args.time.map(|time| time.unix_ms), "ambiguities": doubts,
+        "commit": commit.map(|commit| commit.mode), "commit_pinned": commit.is_some_and(|commit| commit.pinned),
+        "warnings": warnings,
     });
-    if let Some(Salvaged { lost_ranges, lost_entries, endangered_heads, damage, .. }) = &salvaged {
+    warnings.iter().for_each(|warning| out.note(format_args!("warning: {warning}")));
+    if let Some(Salvaged { lost_ranges, lost_entries, endangered_heads, damage, .. }) = salvaged {
         json["lost_ranges"] =
             lost_ranges.iter().map(|lsns| json!({ "from": lsns.start, "to": lsns.end })).collect();
         json["lost_entries"] = lost_entries
@@ -97,7 +126,7 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         ));
     }
     if is_cut_short {
-        out.note(format_args!("the archive has a gap: the changes after LSN {lsn} were not restored"));
+        out.note(format_args!("the {source} has a gap: the changes after LSN {lsn} were not restored"));
     }
     if is_last && args.time.is_some() {
         out.note(format_args!(
@@ -111,28 +140,58 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
             "restored up to LSN {lsn} ({}): {} with {}, {}\n{}\
              Start it with: rw-node --data-dir {} --cluster {}{}\n\
              Add your usual settings. This is a new cluster: give it {} new archive, start its ROs with empty data directories, and restart its clients.\n\
+             {}\n\
              Any retention policies are restored too. To keep entries that have since expired, add --retention-every off.",
             time::format(time_ms),
             units::of(shards, "shard", "shards"),
             units::of(entries, "entry", "entries"),
             units::bytes(data_bytes),
-            salvaged.as_ref().map(describe_losses).unwrap_or_default(),
+            salvaged.map(describe_losses).unwrap_or_default(),
             shell_word(&to.to_string_lossy()),
             shell_word(&cluster),
             shared.as_deref().unwrap_or_default(),
             if shared.is_some() { "that" } else { "a" },
+            describe_mode(commit),
         )
     }))
 }
 
-/// Names `--salvage` in an error that damage can cause. That for missing history files already does.
-fn suggest_salvage(error: ArchiveError) -> Failure {
+/// The new cluster's commit mode, and how its RW can serve without ROs.
+fn describe_mode(commit: Option<StoredMode>) -> String {
+    let Some(StoredMode { mode, pinned, .. }) = commit else {
+        return "The original's commit mode is unknown: add it with --commit, or the mode is local.".into();
+    };
+    let setting =
+        if pinned { "whatever the `commit` setting" } else { "unless the `commit` setting differs" };
+    let text = format!("The commit mode is {mode}, {setting}.");
+    if mode == CommitMode::Local {
+        return text;
+    }
+    let alone = if pinned {
+        "start it and run `headwater --nodes ITS_ADDRESS commit-mode local`"
+    } else {
+        "start it with --commit local"
+    };
+    let ros = units::of(mode.replicas().into(), "RO", "ROs");
+    format!(
+        "{text} The RW needs {ros} to serve.\nTo use this node alone, {alone}, or restore with --commit-mode local."
+    )
+}
+
+/// Names the flag that gets past the damage. The error for an archive's missing history files already does.
+fn with_advice(error: ArchiveError, source: &str) -> Failure {
+    if matches!(error, ArchiveError::Open(OpenError::SmallFile { .. })) {
+        let advice = "If the original's commit mode is unreadable, pass it with --commit-mode".into();
+        return Failure::Advised { failure: Failure::from(error).into(), advice, seqno: None };
+    }
     let (is_gap, is_history) =
         (matches!(error, ArchiveError::TooShort { .. }), matches!(error, ArchiveError::History { .. }));
     match Failure::from(error) {
         failure if is_gap || (failure.exit() == Exit::Damaged && !is_history) => {
-            let advice = "If the archive is damaged for good, pass --salvage to restore all that is readable";
-            Failure::Advised { failure: failure.into(), advice: advice.into(), seqno: None }
+            let advice = format!(
+                "If the {source} is damaged for good, pass --salvage to restore all that is readable"
+            );
+            Failure::Advised { failure: failure.into(), advice, seqno: None }
         }
         failure => failure,
     }
@@ -161,49 +220,6 @@ fn describe_losses(Salvaged { lost_ranges, lost_entries, endangered_heads, .. }:
         );
     }
     text
-}
-
-async fn list(out: Output, place: &str, archive: &Archive) -> Result<Exit, Failure> {
-    let Some((log, end, checkpoints)) = archive.list().await? else {
-        return Err(ArchiveError::Nothing.into());
-    };
-    let layers = archive.layers(&log.history).await?;
-    let (files, bytes) = (layers.len() as u64, layers.iter().map(|layer| layer.bytes).sum::<u64>());
-    let needed = checkpoints.iter().map(|checkpoint| checkpoint.layers_end).max().unwrap_or_default();
-    for gap in cover(layers.iter().map(|layer| layer.name), Lsn::ZERO..needed).1 {
-        out.note(format_args!(
-            "warning: the history files from LSN {} to {} are missing",
-            gap.start, gap.end
-        ));
-    }
-    let json = json!({
-        "cluster": log.cluster, "cluster_id": log.cluster_id, "epochs": log.history, "end": end,
-        "checkpoints": checkpoints.iter().map(|checkpoint| json!({
-            "from": checkpoint.from, "whole": checkpoint.whole, "time_ms": checkpoint.time_ms, "bytes": checkpoint.bytes,
-            "history_end": checkpoint.layers_end,
-        })).collect::<Vec<_>>(),
-        "history_files": files, "history_bytes": bytes,
-    });
-    out.emit(&json, || {
-        let mut table = out.table(["checkpoint from LSN", "last change", "size"], &["checkpoint from LSN", "size"]);
-        for checkpoint in &checkpoints {
-            table.add_row([
-                units::count(checkpoint.from.get()),
-                time::format(checkpoint.time_ms),
-                units::bytes(checkpoint.bytes),
-            ]);
-        }
-        let mut table = if checkpoints.is_empty() { "no checkpoint yet".into() } else { table.to_string() };
-        if files > 0 {
-            table += &format!("\n{}, {}", units::of(files, "history file", "history files"), units::bytes(bytes));
-        }
-        let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, shell_word(place));
-        format!(
-            "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}; `headwater archive verify` lists the restorable times.\n\
-             Restore with: headwater restore {place} --to DIR [--lsn LSN | --time TIME]"
-        )
-    })?;
-    Ok(Exit::Done)
 }
 
 /// `text` as one argument of a command that the user can paste.

@@ -1,6 +1,8 @@
 //! The archive of checkpoints and log: a restore reproduces the original state, and ROs are seeded from it.
 
 mod clock;
+mod commit_mode;
+mod data_copy;
 mod locations;
 mod numerous;
 mod outages;

@@ -18,7 +18,8 @@ impl Archiver {
         let _exclusive = self.repairing.lock().await;
         self.archive.check_directory().await?;
         let (contents, history) = (self.summary().await?, self.wal.history());
-        self.claim(&contents).await?;
+        self.claim(&contents).await.inspect_err(|_| *self.archived_commit.lock() = None)?;
+        self.archive_mode(&contents).await?;
         let base = contents.newest_base(history);
         let intact = if self.is_truncated(&contents, base) { Lsn::ZERO } else { self.place(base).0 };
         {

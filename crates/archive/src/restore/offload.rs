@@ -2,6 +2,7 @@
 
 use std::env::temp_dir;
 
+use super::layers::Layers;
 use crate::archiver::put_file;
 use crate::names::EpochDir;
 use crate::{Archive, ArchiveError, ArchivedLayer};
@@ -14,15 +15,17 @@ impl Archive {
         let why = format!("it already contains {dir}; a restored cluster needs a new, empty archive");
         Err(ArchiveError::Place { place: self.name(&self.root), why })
     }
+}
 
-    /// Copies `layers` into `dir` of `target`, and verifies each copy (A1). It keeps those of an interrupted restore.
-    pub(super) async fn copy_layers(
+impl Layers<'_> {
+    /// Copies the offloaded ones into `dir` of `target`, and verifies each copy (A1). It keeps those of an interrupted restore.
+    pub(super) async fn copy_offloaded(
         &self,
-        layers: &[ArchivedLayer],
         target: &Archive,
         dir: EpochDir,
         progress: impl Fn(u64, u64),
     ) -> Result<(), ArchiveError> {
+        let layers = self.offloaded.as_deref().unwrap_or_default();
         target.check_unused(|other| *other == dir).await?;
         // Their names do not tell which cluster they come from.
         let is_wanted = |copy: &ArchivedLayer| layers.iter().any(|layer| layer.name == copy.name);
@@ -35,7 +38,8 @@ impl Archive {
             progress(done, total);
             let copy = ArchivedLayer { dir, ..layer.clone() };
             if target.verify_layer(&copy).await.is_err() {
-                let (file, path) = (self.verified_copy(layer).await?, target.layer_path(&copy));
+                let (file, path) =
+                    (self.source_of(layer).verified_copy(layer).await?, target.layer_path(&copy));
                 target.write(|store| put_file(store, &path, &file, &scratch, layer.bytes)).await?;
                 target.verify_layer(&copy).await?;
             }

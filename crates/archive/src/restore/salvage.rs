@@ -7,6 +7,7 @@ use std::path::Path;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use tracing::warn;
 
+use super::request::{Outcome, Request};
 use super::staging::Staging;
 use super::{Job, Restored, Until, replay_bytes};
 use crate::contents::Checkpoint;
@@ -64,7 +65,17 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Salvaged, ArchiveError> {
-        let job = Job::new(self, dir, offload_to, until).await?;
+        let request = Request { offload_to, until, salvage: true, ..Request::new(dir) };
+        Ok(request.restore_archive(self, progress).await?.log_warnings())
+    }
+
+    pub(super) async fn salvage(
+        &self,
+        request: Request<'_>,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<Outcome, ArchiveError> {
+        let until = request.until;
+        let job = Job::new(self, request).await?;
         let (mut layers, mut damage) = (job.layers(true), Vec::<ArchiveError>::new());
         let mut bases =
             Vec::from_iter(job.bases().into_iter().map(|checkpoint| Base {
@@ -76,9 +87,9 @@ impl Archive {
             let Base { checkpoint: begin, reach } = bases[index];
             let (extents, end) = job.log_from(begin);
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
-            let (staging, rest) = (Staging::new(&job.dir, whole)?, replay_bytes(begin, &extents));
+            let (staging, rest) = (Staging::new(&job.to.dir, whole)?, replay_bytes(begin, &extents));
             let advance = |fetched, total| progress(fetched, total + rest);
-            let fetched = self.restore_layers(&staging, &mut layers, layers_end, reach, advance).await?;
+            let fetched = layers.fetch(&staging, layers_end, reach, advance).await?;
             let fetched = fetched.expect("a salvage accepts gaps");
             if best(&bases, &layers.usable) != Some(index) {
                 continue;
@@ -111,23 +122,15 @@ impl Archive {
             if !is_cut_short && matches!(until, Until::Lsn(lsn) if end < lsn) {
                 return Err(ArchiveError::TooShort { end });
             }
-            let mut restored = job
+            let mut outcome = job
                 .finish(&staging, &replay, &layers, is_cut_short, |done, total| {
                     progress(rest + done, rest + total)
                 })
                 .await?;
-            restored.is_last &= !is_damaged;
-            let mut damage = Vec::from_iter(layers.corruption.iter().chain(&damage).map(ToString::to_string));
-            damage.dedup();
-            let (lost_ranges, lost_entries, endangered_heads) = staging.losses(&job.dir)?;
-            return Ok(Salvaged {
-                restored,
-                ambiguities: job.doubts.clone(),
-                lost_ranges,
-                lost_entries,
-                endangered_heads,
-                damage,
-            });
+            outcome.data.restored.is_last &= !is_damaged;
+            outcome.data.damage.extend(damage.iter().map(ToString::to_string));
+            outcome.data.damage.dedup();
+            return Ok(outcome);
         }
         Err(damage.pop().unwrap_or(ArchiveError::Nothing))
     }

@@ -52,6 +52,24 @@ impl Staging {
         Ok(Staging { path, state, store, worker, applied })
     }
 
+    /// Takes back the layers of a restore that was killed before it had installed their checkpoint.
+    pub(super) fn undo_partial_install(dir: &DataDir) -> Result<(), FileError> {
+        let path = dir.path().join(DIRECTORY);
+        let staged = path.join(layers::DIRECTORY);
+        let history = dir.path().join(layers::DIRECTORY);
+        let needs_layers = |file: &PathBuf| checkpoint::layers_end(file).is_ok_and(|end| end > Lsn::ZERO);
+        let is_partial = history.exists()
+            && !staged.exists()
+            && checkpoint::list(&path).is_ok_and(|files| files.iter().any(|(_, file)| needs_layers(file)))
+            // Otherwise a node has run here since, and the layers are its own.
+            && dir.members().is_ok_and(|members| members.nodes.is_empty())
+            && checkpoint::list(dir.path())?.is_empty();
+        if is_partial {
+            fs::rename(&history, &staged).map_err(FileError::of("move", &history))?;
+        }
+        Ok(())
+    }
+
     /// Notes that the state has every record up to `lsn`, and keeps it within its memory.
     pub(super) fn advance(&self, lsn: Lsn) -> Result<(), FileError> {
         self.applied.store(lsn.get(), Relaxed);
@@ -102,7 +120,7 @@ impl Staging {
         let opened = File::open(dir.path()).map_err(FileError::of("open", dir.path()))?;
         let history = dir.path().join(layers::DIRECTORY);
         let checkpoint = dir.path().join(info.path.file_name().unwrap_or_default());
-        // H8. After a crash in between, a node refuses the layers without a log, and so does another restore.
+        // H8. After a crash in between, a node refuses the layers without a log, and another restore takes them back.
         if has_layers {
             fs::rename(self.store.dir(), &history).map_err(FileError::of("create", &history))?;
         }

@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use headwater_archive::{Archive, Until};
+use headwater_archive::Archive;
+use headwater_archive::internal::Request;
 use headwater_client::ClientError;
 use headwater_harness::cluster::Node;
 use headwater_harness::health::status;
 use headwater_harness::load::atomic::audit;
 use headwater_harness::offload::archive_read_bytes;
 use headwater_harness::snapshot::{Snapshot, snapshot};
-use headwater_protocol::{Consistency, Error};
+use headwater_protocol::{CommitMode, Consistency, Error};
 
 use super::cluster::Cluster;
 use super::{Chaos, PATIENCE};
@@ -84,8 +85,11 @@ async fn restored(cluster: &Cluster, rw: usize) -> Result<Snapshot, String> {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let mut node = cluster.standalone("restored");
+    let dir = node.data_dir();
+    let mut request = Request::new(&dir);
+    request.commit = Some(CommitMode::Local);
     let restored = match Archive::open(&cluster.archive().display().to_string()) {
-        Ok(archive) => archive.restore_into(&node.data_dir(), None, Until::End, |_, _| {}).await,
+        Ok(archive) => request.restore_archive(&archive, |_, _| {}).await,
         Err(error) => Err(error),
     };
     restored.map_err(|error| format!("cannot restore the archive: {error}"))?;

@@ -15,6 +15,27 @@ pub(crate) async fn headwater(variables: &[(&str, String)], args: &[&str]) -> (i
     (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap_or_default())
 }
 
+/// Restores `source` for the node `to`, and checks the exit code.
+pub(super) async fn restore_for(to: &Node, source: &Path, flags: &[&str], code: i32) -> Value {
+    let dir = to.data_dir();
+    let (exit, output) =
+        restore(&[&[source.to_str().unwrap(), "--to", dir.to_str().unwrap()], flags].concat()).await;
+    assert_eq!(exit, code, "{flags:?}: {output}");
+    output
+}
+
+/// Runs a command on `node`, which must succeed.
+pub(super) async fn run_on(node: &Node, args: &[&str]) -> Value {
+    let (exit, output) = headwater(&[], &[&["--nodes", node.address()], args].concat()).await;
+    assert_eq!(exit, 0, "{args:?}: {output}");
+    output
+}
+
+#[track_caller]
+pub(super) fn assert_mentions(output: &Value, text: &str) {
+    assert!(output.to_string().contains(text), "{output}");
+}
+
 pub(super) async fn verify(archive: &Path) -> (i32, Value) {
     headwater(&[], &["archive", "verify", archive.to_str().unwrap()]).await
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use headwater_protocol::status::Role;
-use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port, program};
 use headwater_tests::etcd::Etcd;
 
@@ -76,4 +76,19 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
         original.client().await.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "one");
     settled(&[&copy, &ro], Epoch::NONE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f21_a_restored_node_is_elected_with_the_restored_mode() {
+    let etcd = Etcd::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    drop(archived(&etcd, SHORT_TTL, &archive).await);
+    let mut node = Node::rw(dir.path(), "restored");
+    let mut restore = Command::new(program("headwater"));
+    restore.args(["restore", "--commit-mode", "flushed:1", "--to"]).arg(node.data_dir()).arg(&archive);
+    assert!(restore.output().unwrap().status.success());
+    node.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).set("commit", "local").start().await;
+    let status = node.until("it is elected", |status| status.role == Role::Rw).await;
+    assert_eq!(status.commit, Some(CommitMode::Flushed(1)));
 }

@@ -93,6 +93,7 @@ async fn until_the_worker_writes(page: &mut Page) {
 async fn backup(page: &mut Page) {
     page.save_settings().await;
     fill_archive(page, "--config node.toml").await;
+    page.terminal.succeed("cp -a data copy").await;
 }
 
 async fn runbooks(page: &mut Page) {

@@ -1,0 +1,87 @@
+//! The options and the result of a restore from any source.
+
+use std::path::Path;
+
+use headwater_protocol::CommitMode;
+use headwater_wal::OpenError;
+use headwater_wal::internal::StoredMode;
+use tracing::warn;
+
+use super::{Salvaged, Until};
+use crate::{Archive, ArchiveError};
+
+/// What to restore, and where to.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Request<'a> {
+    /// The new data directory, which must hold no log.
+    pub dir: &'a Path,
+    /// The archive that receives the history files instead.
+    pub offload_to: Option<&'a Archive>,
+    /// Which state is restored.
+    pub until: Until,
+    /// Accepts losses if no complete restore exists.
+    pub salvage: bool,
+    /// Replaces the source's commit mode, and is pinned.
+    pub commit: Option<CommitMode>,
+}
+
+/// The result of a [`Request`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// What was restored. Only a salvage has losses.
+    pub data: Salvaged,
+    /// The new cluster's commit mode. Without one, its RW's setting decides.
+    pub commit: Option<StoredMode>,
+    /// What the operator should check.
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Request<'a> {
+    /// A complete restore of the latest state into `dir`.
+    pub fn new(dir: &'a Path) -> Request<'a> {
+        Request { dir, offload_to: None, until: Until::End, salvage: false, commit: None }
+    }
+
+    /// Restores `archive`, as [`Archive::restore_into`] and [`Archive::salvage_into`] describe.
+    pub async fn restore_archive(
+        self,
+        archive: &Archive,
+        progress: impl Fn(u64, u64) + Send + Sync,
+    ) -> Result<Outcome, ArchiveError> {
+        if self.salvage {
+            archive.salvage(self, progress).await
+        } else {
+            archive.restore_completely(self, progress).await
+        }
+    }
+
+    /// The requested mode, or else the `recorded` one. Only a salvage continues if that is corrupt.
+    pub(super) fn choose_mode(
+        &self,
+        warnings: &mut Vec<String>,
+        recorded: impl FnOnce(&mut Vec<String>) -> Result<Option<StoredMode>, ArchiveError>,
+    ) -> Result<Option<StoredMode>, ArchiveError> {
+        if let Some(mode) = self.commit {
+            return Ok(Some(StoredMode::new(mode, true)));
+        }
+        let why = match recorded(warnings) {
+            Ok(None) => "the backup does not record it".into(),
+            Err(error @ ArchiveError::Open(OpenError::SmallFile { .. })) if self.salvage => error.to_string(),
+            recorded => return recorded,
+        };
+        warnings.push(format!(
+            "the commit mode was not restored: {why}. Unless the RW has a `commit` setting, the mode is local, and a \
+             failover can lose writes. Set `commit` on all nodes, or run `headwater commit-mode` on the new cluster"
+        ));
+        Ok(None)
+    }
+}
+
+impl Outcome {
+    pub(super) fn log_warnings(self) -> Salvaged {
+        self.warnings.iter().for_each(|warning| warn!(warning, "check the restored cluster"));
+        self.data
+    }
+}
