@@ -106,6 +106,24 @@ async fn commits_and_deletion() {
 }
 
 #[tokio::test]
+async fn request_ids_erasure_and_administration() {
+    let cluster = Cluster::start(&[], &[]).await;
+    for args in [
+        "put s text --request-id r",
+        "put s other --request-id r",
+        "retention set t --tombstone-age 1d",
+        "retention confirm-clock",
+        "erase --wait",
+        "erase",
+        "commit-mode",
+        "acknowledge-loss",
+        "upgrade-format",
+    ] {
+        online(cluster.dir.path(), &cluster.rw, args);
+    }
+}
+
+#[tokio::test]
 async fn a_write_with_an_unknown_outcome() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let before = cluster.rw.status().await.positions.appended;
@@ -172,6 +190,7 @@ fn wal_and_archive() {
         "restore archive --to restored",
         "restore empty --to nothing",
         "restore archive --to timed --time 2100-01-01T01:00:00.5+01:00",
+        "restore archive --to salvaged --salvage",
         "archive verify archive",
         "archive prune archive --keep 0s",
     ] {

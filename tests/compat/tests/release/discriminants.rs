@@ -46,7 +46,8 @@ fn problem_kinds_keep_their_numbers_and_order() {
         RetentionClock,
         OffloadFailing,
     ];
-    for (number, kind) in released.into_iter().chain(added).enumerate() {
+    let added_by_1cc7b16e = [LogInDoubt, WritesLost, FailoverImpossible];
+    for (number, kind) in released.into_iter().chain(added).chain(added_by_1cc7b16e).enumerate() {
         assert_eq!(kind as usize, number, "{kind:?}");
     }
     assert!(released.is_sorted());

@@ -1,7 +1,7 @@
-//! The JSON messages of protocol 1: the replication handshake, control commands and node status.
+//! The JSON messages: the replication handshake, control commands and node status.
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::order::{Obeyed, Order};
+use headwater_protocol::order::{AdminCommand, Obeyed, Order};
 use headwater_protocol::replication::{ToRo, ToRw};
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use serde::Serialize;
@@ -30,7 +30,7 @@ fn round_trip<M: Serialize + DeserializeOwned>(json: &str) {
 
 #[test]
 fn every_message_decodes_and_encodes() {
-    for line in fixture_lines("messages.txt") {
+    for line in ["messages.txt", "messages-4.txt"].into_iter().flat_map(fixture_lines) {
         let (name, json) = line.split_once(' ').unwrap();
         match name.split('/').next().unwrap() {
             "to-rw" => round_trip::<ToRw>(json),
@@ -38,6 +38,8 @@ fn every_message_decodes_and_encodes() {
             "order" => round_trip::<Order>(json),
             "obeyed" => round_trip::<Obeyed>(json),
             "status" => round_trip::<NodeStatus>(json),
+            "report" => round_trip::<NodeReport>(json),
+            "admin" => round_trip::<AdminCommand>(json),
             other => panic!("unknown message type {other}"),
         }
     }

@@ -1,5 +1,5 @@
-//! Guards that this tree is compatible with the releases 42e1fe9, f1d3f16 and be823bd. `docs/reference/compatibility.md` states the
-//! guarantees.
+//! Guards that this tree is compatible with the releases 42e1fe9, f1d3f16, be823bd and 1cc7b16e.
+//! `docs/reference/compatibility.md` states the guarantees.
 //!
 //! `scripts/test` runs them. File names refer to `tests/compat/fixtures`.
 //!
@@ -8,20 +8,21 @@
 //! | Data directories, archive | `format-1.tar.gz`, `format-1-joined.tar.gz`, `format-2-f1d3f16.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Log format 2 | `format-2.tar.gz`, and a scripted 42e1fe9 RO that tests the refusals |
 //! | Log format 3 | `format-3*.tar.gz`, and an upgrade of the older releases' data |
+//! | Log format 4, with its archive, export, feed positions, policies and stubs | `format-4-1cc7b16e.tar.gz` |
 //! | Feed positions, removals in checkpoints | `format-3-removals.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Retention policies | `retention.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Stubs of offloaded files | `format-3-offloaded.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Exports, user files | `export/`, `export-2/`, `format-2-f1d3f16.tar.gz`, `format-3-be823bd.tar.gz`, `users.toml` |
 //! | Rust API of the client, protocol and security crates | `frozen-client` (`tests/compat/src`), `discriminants.rs` |
 //! | Subcommands, flags, settings | `flags.txt`, `settings.txt`, `cli.toml` |
-//! | JSON fields, exit codes | `commands.txt`, `status.txt`, `messages-3.txt` |
+//! | JSON fields, exit codes | `commands.txt`, `status.txt`, `messages-3.txt`, `messages-4.txt` |
 //! | HTTP routes, metrics | `routes.txt`, `http-api.txt`, `metrics.txt` |
 //! | Client protocol | `client-frames*.txt`, `client-session*.txt` |
 //! | Replication, control commands | `messages*.txt`, `handshake.txt`, `shipped-log.txt`, scripted peers |
 //!
 //! Every stored entry and tombstone is compared, and each directory that a release wrote must also open without peers.
 //!
-//! Not covered: the other crates' APIs (see `scripts/check-api`), the Python package (see its `test_released_api.py`), default
+//! Not covered: the other crates' APIs (see `scripts/check-api`), the Python package (see its `test_released_*.py`), default
 //! values, the SQL dialect, records in etcd, and the RDMA verbs handshake.
 //!
 //! # Extending the guards
@@ -45,7 +46,9 @@ mod stored_format_2;
 mod stored_format_3;
 mod stored_cluster;
 mod stored_f1d3f16;
+mod stored_history;
 mod stored_be823bd;
+mod stored_1cc7b16e;
 mod feed;
 mod shared_storage;
 mod retention;
@@ -58,6 +61,7 @@ mod monitoring;
 mod http_api;
 mod client_protocol;
 mod client_protocol_2;
+mod client_protocol_4;
 mod json_messages;
 mod replication;
 mod format_gate;

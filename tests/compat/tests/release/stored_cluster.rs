@@ -1,4 +1,4 @@
-//! Steps and checks for the clusters that f1d3f16 and be823bd wrote.
+//! Steps and checks for the clusters that f1d3f16, be823bd and 1cc7b16e wrote.
 //!
 //! Each fixture has a cluster (`rw`, `ro1`, `ro2`) that was killed after a switchover to `ro1`, its `archive` and an
 //! `export`. `expected.json` lists the settings, the entries, the deleted shards, and SQL queries with their rows.
@@ -17,7 +17,7 @@ use tokio::net::TcpSocket;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use crate::client_protocol_2::call;
-use crate::stored_data::{self, assert_shards, file_names, readdress, remove_files};
+use crate::stored_data::{self, NODES, assert_shards, file_names, readdress, remove_files};
 use crate::support::{cli, closed_address, command, read_json, succeed};
 
 pub(crate) fn node(dir: &Path, name: &str) -> Node {
@@ -36,19 +36,28 @@ pub(crate) async fn start_alone(node: &mut Node, format: u32) -> TcpSocket {
     readdress(node, |member| if member == node.name() { node.address().into() } else { closed.clone() });
     let stored = fs::read_to_string(node.data_dir().join("node")).unwrap();
     node.start().await;
-    let (status, role) = (node.status().await, if node.name() == "ro1" { Role::Rw } else { Role::Ro });
+    let status = node.status().await;
+    // From format 4 on, the previous RW notices that its directory is a copy, and waits for its members.
+    let role = if node.name() == "ro1" && format < 4 { Role::Rw } else { Role::Ro };
     assert_eq!((status.role, format!("{}\nlog format {format}\n", status.node)), (role, stored));
     if role == Role::Ro {
         promote(&node.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
     }
+    // That fixture's commit mode overrides the settings, and waits for an RO.
+    if format >= 4 {
+        succeed(&mut cli(&node.data_dir().join(".."), node.address(), "commit-mode local"));
+    }
     reserved
 }
 
+/// Starts the voters, which come first, and any other nodes.
 pub(crate) async fn start_cluster(dir: &Path, nodes: &mut [Node]) {
     for node in &*nodes {
         readdress(node, |member| nodes.iter().find(|node| node.name() == member).unwrap().address().into());
     }
+    let peers = Vec::from_iter(nodes.iter().take(NODES.len()).map(Node::address)).join(",");
     for node in nodes {
+        node.set("peers", &peers);
         node.set("commit", "flushed 1").set("archive", dir.join("archive").display());
         node.set("archive-every", "100ms").start().await;
     }
@@ -109,8 +118,10 @@ pub(crate) async fn assert_contents(dir: &Path, node: &Node, listed: fn(&str) ->
 
 pub(crate) fn assert_tombstones(dir: &Path, node: &Node) {
     let (prefix, after, consistency) = (String::new(), String::new(), Consistency::Strong);
-    let list = Request::List { prefix, after, limit: 100, with_deleted: true, consistency };
-    let Response::List { shards, .. } = call(node, 60_000, list) else { panic!("not a listing") };
+    let list = Request::List { prefix, after, limit: 10_000, with_deleted: true, consistency };
+    let Response::List { shards, more: false, .. } = call(node, 60_000, list) else {
+        panic!("not a complete listing")
+    };
     let deleted = shards.iter().filter(|shard| shard.deleted).map(|shard| shard.name.as_str());
     let found = Vec::from_iter(deleted.filter(|name| !name.starts_with("@pg/")));
     assert_eq!(json!(found), expected(dir, "deleted"), "{}", node.name());

@@ -11,6 +11,7 @@ use headwater_harness::cluster::{Cluster, Node, PATIENCE};
 use headwater_harness::promotion::promote;
 use headwater_protocol::status::Role;
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::support::{cli, closed_address, command, fixture, read_json, succeed, unpack};
 
@@ -27,14 +28,30 @@ pub(crate) fn node(dir: &Path, name: &str) -> Node {
     node
 }
 
-/// Replaces the addresses in a `members` file, as the recorded ports may belong to other processes here.
+/// Replaces the addresses in the stored member list, as the recorded ports may belong to other processes here.
 pub(crate) fn readdress(node: &Node, address_of: impl Fn(&str) -> String) {
+    let replace = |text: &str| {
+        let mut members: Value = serde_json::from_str(text).unwrap();
+        for member in members["nodes"].as_array_mut().unwrap() {
+            member["address"] = address_of(member["name"].as_str().unwrap()).into();
+        }
+        members.to_string()
+    };
     let file = node.data_dir().join("members");
-    let mut members = read_json(file.clone());
-    for member in members["nodes"].as_array_mut().unwrap() {
-        member["address"] = address_of(member["name"].as_str().unwrap()).into();
+    if file.exists() {
+        fs::write(&file, replace(&fs::read_to_string(&file).unwrap())).unwrap();
+        return;
     }
-    fs::write(file, members.to_string()).unwrap();
+    // Log format 4. This does not use the product's encoder, so that the files keep the release's layout.
+    for file in ["state-a", "state-b"].map(|name| node.data_dir().join(name)) {
+        let stored = fs::read_to_string(&file).unwrap();
+        let (_checksum, json) = stored.lines().next().unwrap().split_once(' ').unwrap();
+        let mut state: Value = serde_json::from_str(json).unwrap();
+        state["members"] = replace(state["members"].as_str().unwrap()).into();
+        let mut bytes = format!("{:016x} {state}\n", xxh3_64(state.to_string().as_bytes())).into_bytes();
+        bytes.resize(stored.len(), 0);
+        fs::write(file, bytes).unwrap();
+    }
 }
 
 pub(crate) fn file_names(dir: &Path) -> Vec<String> {
@@ -65,7 +82,7 @@ pub(crate) async fn assert_shards(dir: &Path, node: &Node, listed: fn(&str) -> b
     let shards = read_json(dir.join("expected.json"))["shards"].take();
     let expected: BTreeMap<String, Vec<Value>> = serde_json::from_value(shards).unwrap();
     let client = node.client(PATIENCE).await;
-    let mut names = client.shards("", "", 100, Consistency::Strong).await.unwrap().names;
+    let mut names = client.shards("", "", 10_000, Consistency::Strong).await.unwrap().names;
     names.retain(|name| listed(name.as_str()));
     assert!(names.iter().map(ShardName::as_str).eq(expected.keys()), "{names:?}");
     for (shard, expected) in names.iter().zip(expected.values()) {

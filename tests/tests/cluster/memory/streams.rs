@@ -152,7 +152,7 @@ async fn an_ro_in_a_cgroup_survives_stalled_streams() {
     let mut ro = ro(dir.path(), &rw);
     limit(&mut ro, "ro-node", 'c', 0);
     // Files in a tmpfs would count toward the limit.
-    ro.set_variable("CGROUP", &cgroup).set("data-dir", "off").set("http-api", "on").start().await;
+    ro.set_variable("CGROUP", &cgroup).set("data-dir", "none").set("http-api", "on").start().await;
     assert!(memory(&ro).await.quota_source.contains("cgroup"));
     fill(&rw, "log", 16 << 10, 300).await;
     let _stalled = stall(&ro, 50).await;
