@@ -3,7 +3,7 @@
 //! The mode is in the name, and pinning it adds a second object. So these objects are immutable like all others, a
 //! listing is enough to read them, and a corrupt `history.json` does not affect them. Earlier releases ignore them.
 
-use headwater_protocol::{Epoch, History};
+use headwater_protocol::{CommitMode, Epoch, History};
 use headwater_wal::OpenError;
 use headwater_wal::internal::StoredMode;
 use object_store::path::Path;
@@ -61,8 +61,8 @@ impl Archive {
 
     /// The mode for a restore that ends in `epoch`.
     ///
-    /// An epoch has none if only a later RW has archived its log. Of the nearest modes before and after it, the one
-    /// that waits for more ROs then applies, with a warning.
+    /// An epoch has none if only a later RW has archived its log. Of the nearest modes before and after it, the safer
+    /// one then applies, with a warning. Such a guess never overrides the settings.
     pub(crate) fn mode_at(
         &self,
         contents: &Contents,
@@ -79,12 +79,13 @@ impl Archive {
         for dir in nearest.into_iter().flatten() {
             modes.extend(self.mode_in(contents, dir)?.map(|commit| (dir.epoch, commit)));
         }
-        let Some((other, commit)) = modes.into_iter().max_by_key(|(_, commit)| commit.mode.replicas()) else {
+        let safety = |mode: CommitMode| (mode.replicas(), matches!(mode, CommitMode::Flushed(_)));
+        let Some((other, commit)) = modes.into_iter().max_by_key(|(_, commit)| safety(commit.mode)) else {
             return Ok(None);
         };
         warnings.push(format!(
             "the archive does not record the commit mode of epoch {epoch}; using that of epoch {other}"
         ));
-        Ok(Some(commit))
+        Ok(Some(StoredMode::new(commit.mode, false)))
     }
 }

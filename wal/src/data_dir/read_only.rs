@@ -84,8 +84,10 @@ impl ReadOnlyDir {
     /// The commit mode of the latest RW that its node knew, or else the one that it was restored with.
     pub fn commit(&self) -> Result<Option<StoredMode>, OpenError> {
         let list: WithFormats<Members> = self.read_json(MEMBERS)?;
-        let mode = self.read_json::<Option<CommitMode>>(COMMIT)?.or(self.read_json(RESTORED_COMMIT)?);
-        Ok(mode.map(|mode| StoredMode::new(mode, list.annotations.commit_pinned)))
+        match self.read_json::<Option<CommitMode>>(COMMIT)? {
+            Some(mode) => Ok(Some(StoredMode::new(mode, list.annotations.commit_pinned))),
+            None => self.read_json(RESTORED_COMMIT),
+        }
     }
 
     /// Verifies the records after the checkpoint `origin`, or all, and passes them to `visit` with their receipts.

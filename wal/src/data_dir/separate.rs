@@ -18,6 +18,7 @@ use tracing::warn;
 use super::node_file::NodeFile;
 use super::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, RESTORED_COMMIT, write_durably};
 use super::state::{Texts, decode, encode};
+use super::stored_mode::StoredMode;
 use crate::error::FileError;
 use crate::segment::{STATE_COPY, remove_if_exists};
 
@@ -28,7 +29,7 @@ const FILES: [(&str, Validator); 6] = [
     (MEMBERS, is_json::<WithFormats<Members>>),
     (COMMIT, is_json::<Option<CommitMode>>),
     (DOUBT, is_json::<Option<Epoch>>),
-    (RESTORED_COMMIT, is_json::<Option<CommitMode>>),
+    (RESTORED_COMMIT, is_json::<Option<StoredMode>>),
 ];
 /// The files that a directory with one state does not have.
 const REPLACED: [&str; 6] = [STATE_COPY, MEMBERS, PLEDGE, COMMIT, DOUBT, RESTORED_COMMIT];

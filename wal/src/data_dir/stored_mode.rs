@@ -3,13 +3,14 @@
 use headwater_protocol::CommitMode;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
+use serde::{Deserialize, Serialize};
 
 use super::DataDir;
 use super::small_files::{COMMIT, RESTORED_COMMIT};
 use crate::error::OpenError;
 
 /// A cluster's default commit mode.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredMode {
     /// The mode.
@@ -31,12 +32,12 @@ impl StoredMode {
     }
 }
 
-/// The mode that a restore has stored for the first epoch. It applies only while [`DataDir::commit`] is `None`.
+/// The mode that a restore has stored for the first epoch; `None` once there is a [`DataDir::commit`].
 ///
 /// The two are separate, because that mode means that the node may have acknowledged writes. Without a member list, it
-/// would then not become the RW (F17).
-pub fn restored_mode(dir: &DataDir) -> Result<Option<CommitMode>, OpenError> {
-    dir.read_json(RESTORED_COMMIT)
+/// would then not become the RW (F17). The pin stays out of the member list too: earlier releases would pin `local`.
+pub fn restored_mode(dir: &DataDir) -> Result<Option<StoredMode>, OpenError> {
+    if dir.commit()?.is_some() { Ok(None) } else { dir.read_json(RESTORED_COMMIT) }
 }
 
 /// Leaves only `commit` in the state of `dir`, which has no log. It can be repeated after a crash.
@@ -54,12 +55,8 @@ pub fn reset_for_new_cluster(dir: &DataDir, commit: Option<StoredMode>) -> Resul
     if dir.commit()?.is_some() {
         dir.write_json(COMMIT, &None::<CommitMode>)?;
     }
-    let mode = commit.map(|commit| commit.mode);
-    if restored_mode(dir)? != mode {
-        dir.write_json(RESTORED_COMMIT, &mode)?;
-    }
-    if commit.is_some_and(|commit| commit.pinned) {
-        dir.pin_commit()?;
+    if restored_mode(dir)? != commit {
+        dir.write_json(RESTORED_COMMIT, &commit)?;
     }
     Ok(())
 }

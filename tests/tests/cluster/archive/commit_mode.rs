@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use headwater_tests::cluster::program;
+use headwater_wal::DataDir;
 use serde_json::json;
 
 use super::support::*;
@@ -36,7 +37,7 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
     delete(&first);
     let guessed =
         restore_for(&Node::rw(dir.path(), "guessed"), &archive, &["--lsn", &lsn.to_string()], 0).await;
-    assert_eq!(guessed["commit"], "flushed 1");
+    assert_eq!(json!([guessed["commit"], guessed["commit_pinned"]]), json!(["flushed 1", false]));
     assert_mentions(&guessed["warnings"], "using that of epoch");
     fs::write(&first[0], "").unwrap();
 
@@ -46,6 +47,10 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
     assert_eq!(restored_mode(&archive, &["--salvage"]).await, pinned);
     let mut rw = Node::rw(dir.path(), "restored");
     restore_for(&rw, &archive, &[], 0).await;
+    // Version 0.1.2 reads this pin but not the restored mode, and so would pin `local`.
+    assert!(
+        !DataDir::open(&rw.data_dir()).unwrap().members_with_formats().unwrap().annotations.commit_pinned
+    );
     rw.set("commit", "local").start().await;
     assert_eq!(run_on(&rw, &["commit-mode"]).await["commit"], "flushed 1");
 }

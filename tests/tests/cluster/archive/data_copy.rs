@@ -151,6 +151,17 @@ async fn a_destination_keeps_nothing_of_a_member_or_of_an_interrupted_restore() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_epoch_of_a_directory_warns_about_its_commit_mode() {
+    let mut cluster = Cluster::start(&[("commit", "flushed:1")], &["tcp"]).await;
+    let earlier = run_on(&cluster.rw, &["append", "s", "data"]).await["lsn"].to_string();
+    run_on(&cluster.rw, &["commit-mode", "local"]).await;
+    cluster.rw.kill();
+    let node = Node::rw(cluster.dir.path(), "to");
+    let output = restore_for(&node, &cluster.rw.data_dir(), &["--lsn", &earlier], 0).await;
+    assert_mentions(&output["warnings"], "only its latest commit mode");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damage_and_unsuitable_flags_are_never_ignored() {
     let mut cluster = Cluster::start(&[("segment-bytes", "1MiB"), ("checkpoint-bytes", "1GiB")], &[]).await;
     let mut writer = Writer::new(&cluster).await;
@@ -187,6 +198,8 @@ async fn damage_and_unsuitable_flags_are_never_ignored() {
     assert_mentions(&restore_for(&node, &source, &[], 6).await, "--salvage");
     let salvaged = restore_for(&Node::rw(dir, "salvaged"), &source, &["--salvage"], 0).await;
     assert_eq!((&salvaged["lsn"], &salvaged["is_cut_short"]), (&lsn.get().into(), &true.into()));
+    let before_damage = restore_for(&Node::rw(dir, "before"), &source, &["--lsn", &lsn.to_string()], 0).await;
+    assert_eq!(before_damage["is_last"], false);
 
     delete(["state-a", "state-b"].map(|name| source.join(name)));
     let until = ["--lsn", &lsn.to_string()];

@@ -48,6 +48,8 @@ struct Replayed<'a> {
     last: LastRecord,
     /// Its damage and doubt are set only if they affect the requested point.
     end: LogEnd,
+    /// Whether the log has never had a later record.
+    is_last: bool,
 }
 
 pub(super) async fn restore(
@@ -67,19 +69,26 @@ pub(super) async fn restore(
         replayed = job.first_usable(true, &mut skipped).await?;
     }
     // The newest checkpoint's error is the one that an operator can act on.
-    let Replayed { staging, layers, last, end } = replayed.ok_or_else(|| skipped.remove(0))?;
+    let Replayed { staging, layers, last, end, is_last } = replayed.ok_or_else(|| skipped.remove(0))?;
     warnings.extend(end.doubt.map(|why| {
         format!(
             "the log may lack its last acknowledged writes: {why}. Another node's directory may have them"
         )
     }));
+    if request.commit.is_none() && commit.is_some() && last.epoch < end.last.epoch {
+        warnings.push(format!(
+            "a data directory records only its latest commit mode, which may differ from that of epoch {}; \
+             --commit-mode sets another",
+            last.epoch
+        ));
+    }
     let point = Point {
         log: log_of(end.identity),
         last,
         commit,
         had_layers: !copy.layers.is_empty(),
         is_cut_short: end.damage.is_some(),
-        is_last: end.damage.is_none() && last.lsn == end.last.lsn,
+        is_last,
     };
     let mut data = job.to.finish(&staging, &layers, point, progress).await?;
     data.damage.extend(skipped.iter().filter(|error| is_damage(error)).map(ToString::to_string));
@@ -127,6 +136,7 @@ impl<'a> Job<'a> {
     ) -> Result<Result<Replayed<'a>, ArchiveError>, ArchiveError> {
         let base = file.map(Base::read).transpose()?.unwrap_or_default();
         let mut end = self.copy.dir.read_log(base.about.as_ref(), |_, _| Ok(()))?;
+        let is_intact = end.damage.is_none();
         if self.lsn.is_some_and(|lsn| lsn <= end.last.lsn) {
             end.damage = None;
             end.doubt = None;
@@ -156,7 +166,8 @@ impl<'a> Job<'a> {
             checkpoint::load(file, &staging.state)?;
         }
         let last = self.replay(&staging, base.about.as_ref(), reach)?;
-        Ok(Ok(Replayed { staging, layers, last, end }))
+        let is_last = is_intact && last.lsn == end.last.lsn;
+        Ok(Ok(Replayed { staging, layers, last, end, is_last }))
     }
 
     fn replay(
