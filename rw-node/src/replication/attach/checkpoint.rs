@@ -46,7 +46,10 @@ impl Attacher {
         // Loaded before the listing: log is deleted only after a later checkpoint exists.
         let needed = self.wal.oldest().max(self.corruption.lock().end);
         let checkpoints = checkpoint::list(self.wal.dir().path()).map_err(io::Error::other)?;
-        let Some((lsn, path)) = checkpoints.first().filter(|(lsn, _)| *lsn >= needed) else {
+        // A checkpoint at the end of an epoch, such as a restored one, needs the log only from the next epoch's start.
+        // Requesting a later one would wait for a commit, which may in turn wait for this RO.
+        let is_continued = |from: Lsn| self.wal.history().next_start(from) >= needed;
+        let Some((lsn, path)) = checkpoints.first().filter(|(lsn, _)| is_continued(*lsn)) else {
             self.request_checkpoint(needed);
             return self.refuse(&mut stream, Refusal::Invalid, "the RW has no checkpoint yet".into());
         };
