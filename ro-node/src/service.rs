@@ -13,6 +13,7 @@ use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
     Service, SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
+use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::replication::{Refusal, ToRo, send};
@@ -158,9 +159,15 @@ impl FeedSource for Ro {
 }
 
 impl Ro {
+    /// The address of the last known RW, or empty.
+    fn rw_hint(&self) -> String {
+        let address = self.state.link_info.lock().rw_address.clone();
+        if is_unknown_address(&address) { String::new() } else { address }
+    }
+
     /// The response to a replica that tries to attach here.
     fn redirect(&self) -> ToRo {
-        let rw = self.state.link_info.lock().rw_address.clone();
+        let rw = self.rw_hint();
         let message = match rw.as_str() {
             "" => "it is an RO, and knows no RW".to_owned(),
             rw => format!("it is an RO, and its last known RW is at {rw}"),
@@ -175,7 +182,7 @@ impl Ro {
     }
 
     fn not_writable(&self) -> Error {
-        Error::NotWritable { rw: self.state.link_info.lock().rw_address.clone() }
+        Error::NotWritable { rw: self.rw_hint() }
     }
 
     fn command(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {

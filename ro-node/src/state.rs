@@ -7,6 +7,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use headwater_failover::commit_mode::stores_list_first;
+use headwater_failover::internal::is_same_list;
 use headwater_failover::quorum::Quorum;
 use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer};
@@ -160,10 +161,11 @@ impl State {
     pub(crate) fn learn_members(&self, members: WithFormats<Members>) -> Result<(), FileError> {
         let _writing = self.members_write.lock();
         let (version, known) = (members.value.version(), self.seeds.lock().members().version());
-        // The same list may have come without its extensions, with a checkpoint or a promotion.
-        let lacks_extensions =
-            |stored: WithFormats<Members>| stored.value == members.value && stored != members;
-        if version <= known && !(version == known && lacks_extensions(self.stored_members())) {
+        // The same list may have come without its extensions, with a checkpoint or a promotion. This node may also have
+        // discarded its addresses (F24).
+        let is_incomplete =
+            |stored: WithFormats<Members>| is_same_list(&stored.value, &members.value) && stored != members;
+        if version <= known && !(version == known && is_incomplete(self.stored_members())) {
             return Ok(());
         }
         // On disk first: a list that this node has reported must survive a restart.

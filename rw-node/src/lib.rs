@@ -74,6 +74,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
 use headwater_node::config::Switch;
+use headwater_node::internal::configured_addresses;
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
@@ -239,6 +240,7 @@ pub fn run_epoch(
         attacher: attacher.clone(),
         endpoints: host.doors.clone(),
         identity: host.identity.clone(),
+        configured_addresses: configured_addresses(host).to_vec(),
         counters: Arc::default(),
         health: HealthProbe::of(host),
         timer: host.timer,

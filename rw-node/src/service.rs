@@ -46,6 +46,8 @@ pub(crate) struct Rw {
     pub(crate) endpoints: Doors,
     /// The credentials for connections to other nodes.
     pub(crate) identity: Identity,
+    /// Where to look for members whose address is unknown (F24).
+    pub(crate) configured_addresses: Vec<String>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) health: HealthProbe,
     pub(crate) timer: Timer,

@@ -25,6 +25,7 @@
 mod adopt;
 mod clock_file;
 mod doubt;
+pub(crate) mod moved;
 mod node_file;
 pub(crate) mod read_only;
 mod reuse;
@@ -263,6 +264,16 @@ impl DataDir {
     fn write_json(&self, name: &str, value: &impl Serialize) -> Result<(), FileError> {
         let json = serde_json::to_string(value).map_err(FileError::of("write", &self.path.join(name)))?;
         self.files.write(name, json)
+    }
+
+    /// Like [`DataDir::write_json`], but a full disk only keeps the value in memory until the next write.
+    fn write_or_remember(&self, name: &str, value: &impl Serialize) -> Result<(), FileError> {
+        let json = serde_json::to_string(value).map_err(FileError::of("write", &self.path.join(name)))?;
+        match self.files.write(name, json.clone()) {
+            Err(error) if error.is_disk_full() => self.files.remember(name, json),
+            written => written?,
+        }
+        Ok(())
     }
 
     /// Fails with a disk-full error if a segment of this size is neither reserved nor fits in the free space.

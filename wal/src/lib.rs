@@ -52,6 +52,7 @@ mod compat;
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::data_dir::moved::{is_copied, replace_members};
     pub use crate::data_dir::read_only::{LogEnd, ReadOnlyDir};
     pub use crate::data_dir::stored_mode::{StoredMode, reset_for_new_cluster, restored_mode};
 }

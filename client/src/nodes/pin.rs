@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Error, Lsn};
 use parking_lot::Mutex;
@@ -145,7 +146,7 @@ pub(super) fn mentioned_by(status: &NodeReport) -> impl Iterator<Item = &str> {
     replicas
         .chain(members)
         .chain(status.upstream.iter().map(|upstream| &upstream.address[..]))
-        .filter(|address| !address.is_empty())
+        .filter(|address| !address.is_empty() && !is_unknown_address(address))
 }
 
 #[cfg(test)]

@@ -15,8 +15,10 @@
 //! | [`election`] | When a node competes for the etcd leader key, or gives it up. | F13 to F16 |
 //! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
 //! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
+//! | `addresses` | Which stored addresses a moved or copied node may use. | F24 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
+mod addresses;
 pub mod commit_mode;
 mod compat;
 pub mod election;
@@ -32,3 +34,9 @@ pub mod startup;
 mod view;
 
 pub use view::{NodeRole, NodeView};
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+}

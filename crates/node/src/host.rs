@@ -60,6 +60,7 @@ pub struct Host {
     scrub_every: Option<Duration>,
     disk_headroom: Option<u64>,
     feed_wal: bool,
+    pub(crate) configured_addresses: Vec<String>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -133,6 +134,7 @@ impl Host {
                 control,
                 listener,
                 memory: Memory::default(),
+                configured_addresses: Vec::new(),
                 rdma_tos: None,
                 busy_poll: Duration::ZERO,
                 scrub_every: Some(Host::SCRUB_EVERY),

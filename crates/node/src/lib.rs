@@ -24,6 +24,8 @@
 //! | `traces`, with the feature `otlp` | exports spans | its queue |
 
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod endpoint;
 mod request;
 mod native;

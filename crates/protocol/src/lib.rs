@@ -38,6 +38,8 @@ pub mod regions;
 pub mod status;
 pub mod order;
 pub mod text;
+#[doc(hidden)]
+pub mod internal;
 
 pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitMode, InvalidCommitMode};
 pub use consistency::{Consistency, InvalidConsistency, Served};

@@ -1,5 +1,6 @@
 //! Seed addresses for finding the RW: the configured addresses and the member list.
 
+use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::replication::Members;
 use uuid::Uuid;
 
@@ -43,7 +44,8 @@ impl SeedAddresses {
 
     fn addresses(&self) -> impl Iterator<Item = &String> {
         let (node, own) = &self.own;
-        let members = || self.members.others(*node, own).map(|member| &member.address);
+        let listed = || self.members.others(*node, own).map(|member| &member.address);
+        let members = || listed().filter(|address| !is_unknown_address(address));
         let is_new =
             |configured: &&String| *configured != own && members().all(|address| address != *configured);
         self.configured.iter().filter(is_new).chain(members()).collect::<Vec<_>>().into_iter()

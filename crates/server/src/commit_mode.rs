@@ -1,8 +1,12 @@
 //! Finds the default commit mode with which this node starts an epoch (F21).
 
 use headwater_failover::commit_mode::{EpochMode, implied_setting};
+use headwater_failover::internal::addresses_to_ask;
 use headwater_node::Host;
+use headwater_node::internal::configured_addresses;
 use headwater_protocol::CommitMode;
+use headwater_protocol::replication::Member;
+use headwater_wal::internal::restored_mode;
 use headwater_wal::{DataDir, LogState, OpenError};
 use tracing::warn;
 
@@ -12,9 +16,10 @@ use crate::peers::Peers;
 /// The mode that this node's files and settings give.
 pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
     let list = dir.members_with_formats()?;
+    let restored = restored_mode(dir)?;
     Ok(EpochMode::of(
-        dir.quorum_commit()?,
-        list.annotations.commit_pinned,
+        dir.quorum_commit()?.or(restored.map(|restored| restored.mode)),
+        list.annotations.commit_pinned || restored.is_some_and(|restored| restored.pinned),
         config.ro.commit_setting.or(implied_setting(&list)),
     ))
 }
@@ -29,11 +34,16 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     };
     let members = dir.members()?;
     let others = members.others(dir.node(), &host.address).filter(|member| member.node != previous);
-    let addresses = Vec::from_iter(others.map(|member| member.address.clone()));
-    let mut views = host.control().block_on(Peers::of(host).views(&addresses));
+    let others = Vec::from_iter(others);
+    let addresses = addresses_to_ask(others.iter().copied(), configured_addresses(host));
+    let responses = host.control().block_on(Peers::of(host).views(&addresses));
+    let response_of = |member: &Member| {
+        responses.iter().find(|peer| peer.id == member.node || peer.address == member.address)
+    };
+    let mut views = Vec::from_iter(others.iter().filter_map(|member| response_of(member).cloned()));
     // A silent member does not agree. But a directory of an earlier release opens alone as it did.
     if implied_setting(&dir.members_with_formats()?).is_none() {
-        views.resize_with(addresses.len(), Default::default);
+        views.resize_with(others.len(), Default::default);
     }
     let next = own.after_promotion(stored, &views);
     // Once the epoch is on disk, a restart no longer counts as a promotion. So the decision must be stored first.

@@ -6,6 +6,7 @@
 //! A process runs one role at a time, at one address, and changes roles without restarting. A promoted RO
 //! keeps its state in memory. An RW that steps down recovers as after a crash.
 
+mod addresses;
 mod commit_mode;
 mod config;
 #[cfg_attr(not(feature = "etcd"), path = "without_etcd.rs")]
@@ -30,6 +31,7 @@ use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
 use headwater_node::config::{ConfigError, Fsync};
+use headwater_node::internal::set_configured_addresses;
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord};
@@ -140,6 +142,8 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     host.set_feed_wal(config.feed_wal == config::Switch::On);
     host.set_scrub_every(config.scrub_every);
     host.set_disk_headroom(config.disk_headroom.bytes_or(0));
+    let configured = config.ro.rw().into_iter().chain(config.ro.peers());
+    set_configured_addresses(&mut host, configured.map(str::to_owned).collect());
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {
@@ -165,6 +169,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
                  the node with offload_above off until it has none".into(),
             ).into());
         }
+        addresses::confirm(&host, &config, dir)?;
         data_dir_watch::spawn(&host, dir);
     }
     let coordination = Coordination::of(&config, &host, dir.as_ref())?;

@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Connection, ControlPlane, PromotionError, run_promotion};
 use headwater_failover::NodeView;
+use headwater_failover::internal::addresses_to_ask;
 use headwater_failover::promotion::{Mode, Request};
+use headwater_node::internal::configured_addresses;
 use headwater_node::{Current, Host};
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
@@ -32,6 +34,8 @@ pub(crate) struct Peers {
     address: String,
     /// Addresses to survey in addition to the members.
     seeds: Vec<String>,
+    /// Where to look for members whose address is unknown (F24).
+    configured: Vec<String>,
     /// An address for which surveys wait only briefly.
     silent: Option<String>,
     status_timeout: Duration,
@@ -39,9 +43,15 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn of(host: &Host) -> Peers {
-        let (current, identity) = (host.current.clone(), host.identity.clone());
-        let (address, seeds) = (host.address.clone(), Vec::new());
-        Peers { current, identity, address, seeds, silent: None, status_timeout: STATUS_TIMEOUT }
+        Peers {
+            current: host.current.clone(),
+            identity: host.identity.clone(),
+            address: host.address.clone(),
+            seeds: Vec::new(),
+            configured: configured_addresses(host).to_vec(),
+            silent: None,
+            status_timeout: STATUS_TIMEOUT,
+        }
     }
 
     #[cfg(feature = "etcd")]
@@ -86,16 +96,19 @@ impl ControlPlane for Peers {
         let mut asked = BTreeSet::from([self.address.clone()]);
         while let Some(cluster) = nodes.first().map(|own| own.cluster_id) {
             let mut unasked = self.seeds.clone();
-            unasked.extend(
-                nodes.iter().flat_map(|node| &node.members.nodes).map(|member| member.address.clone()),
-            );
+            let members = nodes.iter().flat_map(|node| &node.members.nodes);
+            unasked.extend(addresses_to_ask(members, &self.configured));
             unasked.retain(|address| asked.insert(address.clone()));
             if unasked.is_empty() {
                 break;
             }
             for node in self.views(&unasked).await {
                 let is_new = nodes.iter().all(|known| known.advertised != node.advertised);
-                if is_new && node.cluster_id.or(cluster) == cluster {
+                // An empty node at a configured address may be meant for another cluster.
+                let mut members = nodes.iter().flat_map(|known| &known.members.nodes);
+                let is_expected = self.seeds.contains(&node.address)
+                    || members.any(|member| member.node == node.id || member.address == node.address);
+                if is_new && node.cluster_id.map_or(is_expected, |id| Some(id) == cluster) {
                     nodes.push(node);
                 }
             }

@@ -4,9 +4,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_failover::NodeView;
+use headwater_failover::internal::{addresses_to_ask, is_isolated};
 use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, needs_promotion, objection};
 use headwater_node::Host;
+use headwater_node::internal::configured_addresses;
 use headwater_protocol::EpochStart;
+use headwater_protocol::replication::Member;
 use headwater_protocol::status::FailoverStatus;
 use headwater_wal::{AnyRecord, DataDir, Recovered, flushing_is_off};
 use tokio::net::TcpStream;
@@ -93,6 +96,12 @@ pub(crate) fn resumes(
     if !may_resume(&own) {
         return Ok(false);
     }
+    if is_isolated(&own, configured_addresses(host)) {
+        warn!(
+            "this copy of the RW knows no member's address; starting as an RO. To join its cluster, set `peers`. To use it apart from that cluster, run `headwater promote`"
+        );
+        return Ok(false);
+    }
     let lease_wait = history.current().map_or(Duration::ZERO, EpochStart::outlives_rw);
     let ask = async {
         // Wait out the previous epoch's leases (E3) before the survey, so that it sees a promotion made meanwhile.
@@ -139,9 +148,9 @@ pub(crate) fn resumes(
 
 /// Polls silent members for up to `limit`. No longer: an RW whose ROs are all down must be able to start.
 async fn find_objection(host: &Host, own: &NodeView, limit: Duration) -> Option<(Objection, NodeView)> {
-    // Include this node's recorded address: if the data directory is a copy, the original node responds there.
-    let addresses = own.members.nodes.iter().map(|member| member.address.clone());
-    let addresses: Vec<_> = addresses.filter(|address| *address != host.address).collect();
+    // Include this node's own entry: if the data directory is a copy, the original node may respond there.
+    let mut addresses = addresses_to_ask(own.members.nodes.iter(), configured_addresses(host));
+    addresses.retain(|address| *address != host.address);
     let (peers, began) = (Peers::of(host), Instant::now());
     loop {
         let is_last = began.elapsed() >= limit;
@@ -150,7 +159,10 @@ async fn find_objection(host: &Host, own: &NodeView, limit: Duration) -> Option<
             return Some((objection, peer.clone()));
         }
         let mut others = own.members.others(own.id, &host.address);
-        if is_last || others.all(|member| responses.iter().any(|peer| peer.is_at(&member.address))) {
+        let has_responded = |member: &Member| {
+            responses.iter().any(|peer| peer.id == member.node || peer.is_at(&member.address))
+        };
+        if is_last || others.all(has_responded) {
             return None;
         }
         sleep(POLL_INTERVAL).await;

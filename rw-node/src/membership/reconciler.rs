@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Connection};
 use headwater_failover::NodeView;
+use headwater_failover::internal::addresses_to_ask;
 use headwater_failover::serving::{Reconcile, reconcile};
 use headwater_node::Stop;
 use headwater_protocol::order::{Order, Pledge};
@@ -84,12 +85,10 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
     loop {
         every.tick().await;
         let list = rw.attacher.members.list();
-        let mut visits = Vec::new();
-        for member in list.others(welcome.node, &welcome.address) {
-            if !rw.committer.replicas.has(member.node) {
-                visits.push(reconcile_member(rw, member));
-            }
-        }
+        let others = list.others(welcome.node, &welcome.address);
+        let detached = others.filter(|member| !rw.committer.replicas.has(member.node));
+        let addresses = addresses_to_ask(detached, &rw.configured_addresses);
+        let visits = Vec::from_iter(addresses.iter().map(|address| reconcile_member(rw, address)));
         for error in join_all(visits).await.into_iter().filter_map(Result::err) {
             debug!(target: LOG_TARGET, %error, "cannot reconcile a detached member");
         }
@@ -111,10 +110,14 @@ fn ticker() -> Interval {
 }
 
 /// Compares a detached member's status with this node's, and acts on the result (F9).
-async fn reconcile_member(rw: &Rw, member: &Member) -> Result<(), ClientError> {
-    let connection = Connection::open_as(&rw.identity, &member.address, REQUEST_TIMEOUT).await?;
-    let peer = NodeView::of(&member.address, &connection.report(REQUEST_TIMEOUT).await?);
+async fn reconcile_member(rw: &Rw, address: &str) -> Result<(), ClientError> {
+    let connection = Connection::open_as(&rw.identity, address, REQUEST_TIMEOUT).await?;
+    let peer = NodeView::of(address, &connection.report(REQUEST_TIMEOUT).await?);
     let own = NodeView::of(&rw.attacher.welcome.address, &rw.report());
+    // An empty node at a configured address may be meant for another cluster.
+    if peer.cluster_id.is_none() && own.members.nodes.iter().all(|member| member.address != address) {
+        return Ok(());
+    }
     let pledge = Pledge { epoch: own.epoch, by: Uuid::new_v4() };
     match reconcile(&own, &peer, rw.attacher.refused_history.load(Ordering::Relaxed)) {
         Reconcile::Superseded(epoch) => {

@@ -6,6 +6,7 @@ mod data_copy;
 mod locations;
 mod numerous;
 mod outages;
+mod restored_cluster;
 mod retention;
 mod s3;
 mod s3_faults;

@@ -1,6 +1,7 @@
 //! Operator accidents around failover (`docs/internals/failover.md`). None loses an acknowledged write.
 
 mod abandoned_epoch;
+mod addresses;
 mod bootstrap;
 mod commands;
 mod corrupt_log;

@@ -8,6 +8,7 @@ mod links;
 mod log_lines;
 mod page;
 mod reference;
+mod runbooks;
 mod syntax;
 mod terminal;
 

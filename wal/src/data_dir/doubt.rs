@@ -75,11 +75,7 @@ impl DataDir {
             return Ok(());
         }
         tracing::warn!(why, "the log may have lost acknowledged records");
-        match self.write_json(DOUBT, &epoch) {
-            // Without a reserve the node cannot promise either, but it can serve reads.
-            Err(error) if error.is_disk_full() => self.files.remember(DOUBT, epoch.to_string()),
-            written => written?,
-        }
-        Ok(())
+        // On a full disk without a reserve, the node cannot promise either, but it can serve reads.
+        Ok(self.write_or_remember(DOUBT, &epoch)?)
     }
 }

@@ -12,6 +12,7 @@ use super::outdated::Evidence;
 use super::{
     Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, doubt, term,
 };
+use crate::addresses::is_same_list;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -259,7 +260,7 @@ impl Attempt {
     fn annotations_of(&self, list: &Members, promises: &[Promise]) -> Annotations {
         let nodes = self.survey.nodes.iter().chain(promises.iter().map(|promise| &promise.node));
         let mut annotations = Annotations::default();
-        for log in nodes.filter(|node| node.members == *list).flat_map(|node| &node.log) {
+        for log in nodes.filter(|node| is_same_list(&node.members, list)).flat_map(|node| &node.log) {
             annotations.merge(&log.annotations);
         }
         annotations

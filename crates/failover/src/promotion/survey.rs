@@ -4,6 +4,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::replication::Member;
 
 use super::Refusal;
+use crate::addresses::locate_members;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -29,7 +30,8 @@ pub enum Contention<'a> {
 
 impl Survey {
     /// A survey of these responses.
-    pub fn new(nodes: Vec<NodeView>) -> Survey {
+    pub fn new(mut nodes: Vec<NodeView>) -> Survey {
+        locate_members(&mut nodes);
         Survey { nodes }
     }
 

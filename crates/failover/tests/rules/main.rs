@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
+mod addresses;
 mod candidate;
 mod commit_mode;
 mod preemption;

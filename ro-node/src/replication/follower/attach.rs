@@ -93,6 +93,10 @@ impl Driver {
     /// Runs the handshake on its own thread, so that a frozen peer delays neither a redirect nor a promotion. `None`
     /// after either. A handshake changes nothing on this node, so an abandoned one just runs into its timeouts.
     fn handshake(&self, peer: &Peer, offer: WithFormats<ReplicationPosition>) -> Option<Handshake> {
+        if peer.rw.is_empty() {
+            let source = std::io::Error::other("its address is unknown; set `peers` or `rw`");
+            return Some(Err(AttachError::Io { address: "the RW".into(), source }));
+        }
         let (sender, receiver) = sync_channel(1);
         let (theirs, transport, tos) = (peer.clone(), self.task.transport, self.task.rdma_tos);
         let follower = std::thread::current();

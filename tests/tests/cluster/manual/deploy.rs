@@ -1,6 +1,4 @@
-//! The production configuration of docs/operations/deploy.md, from an empty host to a point-in-time restore.
-
-use headwater_protocol::status::Role;
+//! The production configuration of docs/operations/deploy.md, from an empty host to a failover.
 
 use super::commands::blocks;
 use super::examples::SECURITY;
@@ -14,38 +12,21 @@ const CLIENT: &str = "headwater --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --user ann \
 pub(super) async fn deploy(page: &mut Page) {
     page.save_settings().await;
     create_security_files(&mut page.terminal).await;
-    page.terminal.succeed("mkdir -p /mnt/backup/headwater /mnt/backup/restored").await;
+    page.terminal.succeed("mkdir -p /mnt/backup/headwater").await;
     page.terminal.start_etcd("").await;
-    start(&mut page.terminal, "").await;
+    start(&mut page.terminal).await;
     page.run_next().await;
 
     let terminal = &mut page.terminal;
     terminal.succeed(&format!("{CLIENT} append orders/1 before")).await;
-    let time = terminal.succeed("date -u +%FT%T.%3NZ").await;
     terminal.kill(0).await;
     terminal.until_replicating().await;
     terminal.succeed(&format!("{CLIENT} append orders/1 after")).await;
     assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeafter");
-
-    terminal
-        .until("the new RW has archived its log", |nodes| {
-            nodes
-                .iter()
-                .any(|node| node.role == Role::Rw && node.positions.archived >= node.positions.visible)
-        })
-        .await;
-    terminal.stop(1).await;
-    terminal.stop(0).await;
-    terminal.succeed("mkdir old && mv /var/lib/headwater host-2 host-3 old").await;
-    let restore = format!("headwater restore /mnt/backup/headwater --to /var/lib/headwater --time {time}");
-    terminal.succeed(&restore).await;
-    start(terminal, "--archive /mnt/backup/restored").await;
-    terminal.succeed(&format!("{CLIENT} append orders/1 again")).await;
-    assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeagain");
 }
 
 /// Runs the first two blocks of the security page, with one certificate for all three addresses.
-async fn create_security_files(terminal: &mut Terminal) {
+pub(super) async fn create_security_files(terminal: &mut Terminal) {
     let script = String::from_iter(blocks(&read(SECURITY)).into_iter().take(2).map(|(_, code)| code));
     let script = script.replace("DNS:localhost", "IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3");
     terminal.succeed("mkdir -p /etc/headwater").await;
@@ -54,10 +35,10 @@ async fn create_security_files(terminal: &mut Terminal) {
 }
 
 /// Starts the nodes as their services would. The first one uses the page's settings unchanged.
-async fn start(terminal: &mut Terminal, flags: &str) {
+async fn start(terminal: &mut Terminal) {
     let ro = |host| {
         let own = format!("--name node-{host} --listen 10.0.0.{host}:7600 --data-dir host-{host}");
-        format!("ro-node --config node.toml {own} {flags}")
+        format!("ro-node --config node.toml {own}")
     };
-    terminal.start(&[&format!("rw-node --config node.toml {flags}"), &ro(2), &ro(3)]).await;
+    terminal.start(&["rw-node --config node.toml", &ro(2), &ro(3)]).await;
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::deploy::deploy;
 use super::failover::failover;
 use super::page::{Page, runnable};
+use super::runbooks::runbooks;
 use super::{manual, read, root};
 
 macro_rules! scenarios {
@@ -94,10 +95,6 @@ async fn backup(page: &mut Page) {
     page.save_settings().await;
     fill_archive(page, "--config node.toml").await;
     page.terminal.succeed("cp -a data copy").await;
-}
-
-async fn runbooks(page: &mut Page) {
-    fill_archive(page, "--archive /mnt/backup/headwater").await;
 }
 
 async fn shared_storage(page: &mut Page) {

@@ -19,6 +19,8 @@ pub(super) struct Terminal {
     dir: TempDir,
     /// The process id and address of each running node, in the order started.
     nodes: Vec<(String, String)>,
+    /// How many nodes were started. Each has its own ready file, because it writes that again in every role.
+    started: usize,
 }
 
 fn unshare(program: &str) -> Command {
@@ -46,7 +48,7 @@ impl Terminal {
         );
         let mut shell = unshare("bash");
         shell.env_clear().env("PATH", path).env("HOME", dir.path()).current_dir(&dir).stdin(Stdio::piped());
-        let mut terminal = Terminal { shell: shell.spawn().unwrap(), dir, nodes: Vec::new() };
+        let mut terminal = Terminal { shell: shell.spawn().unwrap(), dir, nodes: Vec::new(), started: 0 };
         terminal.succeed("set -o pipefail; ip link set lo up && for i in 1 2 3; do ip address add 10.0.0.$i dev lo; done").await;
         Some(terminal)
     }
@@ -83,14 +85,17 @@ impl Terminal {
     /// Starts nodes, and waits only until they listen.
     pub(super) async fn spawn(&mut self, commands: &[&str]) {
         let mut pids = Vec::new();
-        for (i, command) in commands.iter().enumerate() {
+        let first = self.started;
+        self.started += commands.len();
+        for (i, command) in (first..).zip(commands) {
             pids.push(
                 self.succeed(&format!("HEADWATER_READY_FILE=~/.ready{i} {command} &>>~/.log & printf $!"))
                     .await,
             );
         }
         for (i, pid) in pids.into_iter().enumerate() {
-            self.nodes.push((pid, take(&self.dir.path().join(format!(".ready{i}")), commands[i]).await));
+            let ready_file = self.dir.path().join(format!(".ready{}", first + i));
+            self.nodes.push((pid, take(&ready_file, commands[i]).await));
         }
     }
 
@@ -100,6 +105,11 @@ impl Terminal {
         self.succeed(&format!("etcd {urls} {flags} &>>~/.log &")).await;
         eventually("etcd serves", async || (self.run("etcdctl get key", "").await.0 == 0).then_some(()))
             .await;
+    }
+
+    /// Makes the other methods refer to `nodes`. Returns the previous ones, which keep running.
+    pub(super) fn replace_nodes(&mut self, nodes: Vec<(String, String)>) -> Vec<(String, String)> {
+        std::mem::replace(&mut self.nodes, nodes)
     }
 
     /// Crashes the running node at that index.
@@ -114,7 +124,7 @@ impl Terminal {
         self.succeed(&format!("kill {pid} && wait {pid}")).await;
     }
 
-    /// Waits until every running RO follows the RW and has its log and member list.
+    /// Waits until every running RO follows the RW and has its log, and every voter has its member list.
     pub(super) async fn until_replicating(&mut self) {
         self.until("the ROs follow the RW", |nodes| {
             nodes.iter().find(|node| node.role == Role::Rw).is_some_and(|rw| {
@@ -124,7 +134,7 @@ impl Terminal {
                     attached
                         && ro.epoch == rw.epoch
                         && ro.positions.applied >= rw.positions.visible
-                        && ro.members.version() == rw.members.version()
+                        && (!ro.keeps_log || ro.members.version() == rw.members.version())
                 })
             })
         })

@@ -1,0 +1,131 @@
+//! F24.
+
+use headwater_failover::internal::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+use headwater_failover::promotion::Mode;
+use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::Epoch;
+use headwater_protocol::internal::{is_unknown_address, unknown_address};
+use headwater_protocol::replication::Members;
+
+use crate::fixtures::*;
+
+/// Node 1 at a new address, with `peers` that name no stored address.
+fn moved() -> StartingNode<'static> {
+    StartingNode { id: id(1), name: "n1", address: "far1", configured: &[], has_peers: true, is_copy: false }
+}
+
+fn known_addresses(node: StartingNode<'_>) -> Vec<String> {
+    let list = node.confirm_addresses(&members(3));
+    assert!(is_same_list(&list, &members(3)));
+    assert_eq!(node.confirm_addresses(&list), list);
+    list.nodes
+        .into_iter()
+        .map(|member| member.address)
+        .filter(|address| !is_unknown_address(address))
+        .collect()
+}
+
+/// The view of `node` after it has restarted at a new address.
+fn after_move(node: &NodeView) -> NodeView {
+    changed(node, |node| {
+        node.address = node.address.replace("host", "far");
+        node.advertised.clone_from(&node.address);
+        node.members = moved().confirm_addresses(&node.members);
+        node.upstream = node.upstream.as_ref().map(|_| unknown_address(id(0)));
+        node.role = NodeRole::Ro;
+        node.attached = false;
+    })
+}
+
+#[test]
+fn f24_a_moved_node_keeps_only_the_addresses_in_its_settings() {
+    let none = [""; 0];
+    assert_eq!(known_addresses(moved()), none);
+    assert_eq!(known_addresses(StartingNode { has_peers: false, is_copy: true, ..moved() }), none);
+    let configured = ["far1".to_owned(), "host2".to_owned()];
+    assert_eq!(known_addresses(StartingNode { configured: &configured, ..moved() }), ["host2"]);
+    // Another member's address is not this node's place.
+    assert_eq!(known_addresses(StartingNode { address: "host2", ..moved() }), none);
+    assert_eq!(known_addresses(StartingNode { address: "host2", name: "n2", ..moved() }), none);
+    // A non-voter cannot tell whether it has moved.
+    assert_eq!(known_addresses(StartingNode { id: id(7), name: "reader", ..moved() }), none);
+}
+
+#[test]
+fn f24_other_nodes_keep_the_stored_addresses() {
+    let in_place = StartingNode { address: "host1", is_copy: true, ..moved() };
+    for node in [
+        in_place,
+        StartingNode { id: id(7), ..in_place },
+        StartingNode { name: "renamed", ..in_place },
+        StartingNode { has_peers: false, ..moved() },
+    ] {
+        assert_eq!(known_addresses(node), ["host0", "host1", "host2"], "{node:?}");
+    }
+}
+
+#[test]
+fn f24_the_settings_are_asked_only_for_unknown_addresses() {
+    let configured = ["far0".to_owned(), "host2".to_owned()];
+    let mut list = members(3);
+    assert_eq!(addresses_to_ask(list.nodes.iter(), &configured), ["host0", "host1", "host2"]);
+    list.nodes[0].address = unknown_address(id(0));
+    assert_eq!(addresses_to_ask(list.nodes.iter(), &configured), ["far0", "host2", "host1"]);
+}
+
+#[test]
+fn f24_lists_may_differ_only_in_unknown_addresses() {
+    let changes: [fn(&mut Members); 6] = [
+        |list| list.revision += 1,
+        |list| list.nodes.truncate(2),
+        |list| list.nodes[1].node = id(7),
+        |list| list.nodes[1].name = "other".into(),
+        |list| list.nodes[1].address = "far1".into(),
+        |list| list.nodes[1].counts = false,
+    ];
+    for change in changes {
+        let mut list = members(3);
+        change(&mut list);
+        assert!(!is_same_list(&list, &members(3)), "{list:?}");
+    }
+}
+
+/// With `local`, only a refused connection shows that the RW is down (F4).
+#[test]
+fn f24_an_rw_with_an_unknown_address_may_be_alive() {
+    let nodes = cluster(3, 0);
+    let must_be_down =
+        |nodes: &[NodeView]| plan(Mode::Failover, None, nodes).unwrap().must_be_down(nodes.iter());
+    assert_eq!(must_be_down(&[after_move(&nodes[1])]), [unknown_address(id(0))]);
+    assert_eq!(must_be_down(&[after_move(&nodes[1]), nodes[2].clone()]), ["host0"]);
+    let outdated = changed(&nodes[2], |ro| {
+        ro.members.revision -= 1;
+        ro.epoch = Epoch::NONE;
+    });
+    assert_eq!(must_be_down(&[after_move(&nodes[1]), outdated]), [unknown_address(id(0))]);
+
+    // After an aborted promotion, every member must respond or be down.
+    let all =
+        Vec::from_iter(nodes.iter().map(|node| changed(&after_move(node), |ro| ro.promised = NEXT_TERM)));
+    assert_eq!(must_be_down(&all), [""; 0]);
+    assert_eq!(must_be_down(&all[..2]), [unknown_address(id(2))]);
+}
+
+#[test]
+fn f24_a_renamed_copy_does_not_take_an_unknown_address() {
+    let nodes = cluster(3, 1);
+    let moved = [after_move(&nodes[1]), after_move(&nodes[2])];
+    assert!(promote(Mode::Failover, None, &moved).is_ok());
+    assert!(promote(Mode::Failover, None, &[moved[0].clone(), copy_of(&moved[1])]).is_err());
+}
+
+#[test]
+fn f24_a_local_rw_that_can_ask_no_member_is_isolated() {
+    let rw = |n, k| after_move(&cluster(n, k)[0]);
+    assert!(is_isolated(&rw(3, 0), &[]));
+    assert!(!is_isolated(&rw(3, 0), &["far1".into()]));
+    assert!(!is_isolated(&rw(3, 1), &[]));
+    assert!(!is_isolated(&rw(1, 0), &[]));
+    let promoted = changed(&rw(3, 0), |rw| rw.members.nodes[0].address = "far0".into());
+    assert!(!is_isolated(&promoted, &[]));
+}

@@ -1,0 +1,18 @@
+//! Shared between this workspace's crates, without any promise of stability.
+
+use uuid::Uuid;
+
+const UNKNOWN_PREFIX: &str = "unknown-";
+
+/// Stands in a member list for the address of `node`, which the list's holder does not know (F24).
+///
+/// It has no port, so programs of every release fail to connect to it, without a name lookup. They then treat the member
+/// as unreachable. An empty address would instead read as "there is no previous RW to fence".
+pub fn unknown_address(node: Uuid) -> String {
+    format!("{UNKNOWN_PREFIX}{node}")
+}
+
+/// Whether `address` is a result of [`unknown_address`].
+pub fn is_unknown_address(address: &str) -> bool {
+    address.starts_with(UNKNOWN_PREFIX) && !address.contains(':')
+}

@@ -1,0 +1,35 @@
+//! Removes the stored addresses that a moved or copied node must not use (F24).
+
+use headwater_failover::internal::StartingNode;
+use headwater_node::Host;
+use headwater_node::internal::configured_addresses;
+use headwater_wal::internal::{is_copied, replace_members};
+use headwater_wal::{DataDir, OpenError};
+use tracing::warn;
+
+use crate::config::Config;
+
+/// Runs before anything else reads the member list. Every later reader can therefore trust its addresses.
+pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<(), OpenError> {
+    let node = StartingNode {
+        id: dir.node(),
+        name: &host.common.name,
+        address: &host.address,
+        configured: configured_addresses(host),
+        has_peers: config.ro.peers().next().is_some(),
+        is_copy: is_copied(dir),
+    };
+    let stored = dir.members_with_formats()?;
+    let confirmed = node.confirm_addresses(&stored.value);
+    if confirmed == stored.value {
+        return Ok(());
+    }
+    if let Some(own) = stored.value.nodes.iter().find(|member| member.node == node.id) {
+        warn!(
+            before = own.address,
+            now = node.address,
+            "this node has a new address; finding the members only through `peers`, `rw` and etcd"
+        );
+    }
+    Ok(replace_members(dir, &stored.with(confirmed))?)
+}
