@@ -292,6 +292,8 @@ async fn a_replacement_rw_waits_for_the_leases_of_the_previous_rw() {
     cluster.rw.pause();
     let mut second = Node::rw(cluster.dir.path(), "second");
     second.record_in(cluster.history()).set("lease", "20ms");
+    // F24: a copy contacts only the members that its settings name.
+    second.set("peers", Vec::from_iter(cluster.nodes().map(Node::address)).join(","));
     std::fs::create_dir(second.data_dir()).unwrap();
     for file in std::fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap()) {
         if file.file_type().unwrap().is_file() {
