@@ -308,7 +308,11 @@ impl Nodes {
         if ros.is_empty() {
             ros = of_role(Role::Ro).map(|(node, _)| node.clone()).collect();
         }
-        let mentioned: HashSet<&str> = statuses().flat_map(|(_, status)| mentioned_by(status)).collect();
+        // A non-voter keeps the member list of its last handshake, so it still names members that were removed since.
+        let defers_to_rw =
+            |status: &NodeReport| !status.keeps_log && is_connected(status) && status.epoch == rw_epoch;
+        let informed = statuses().filter(|(_, status)| !defers_to_rw(status));
+        let mentioned: HashSet<&str> = informed.flat_map(|(_, status)| mentioned_by(status)).collect();
         let stays = |node: &Arc<Node>, is_up: bool| {
             is_up || mentioned.contains(&node.address[..]) || self.is_seed(node)
         };
