@@ -3,6 +3,7 @@
 //! `docs/internals/rules.md` has the A rules.
 
 mod client;
+mod failures;
 mod pass;
 mod plan;
 
@@ -30,8 +31,6 @@ const TICK: Duration = Duration::from_millis(250);
 const INTERVALS_PER_PAUSE: u32 = 6;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A corrupt object is downloaded again after this many of the longest pauses.
-const PAUSES_PER_RETRY: u32 = 5;
 /// Fewer failed passes in a row are not reported. After a failover, for example, the archive's epoch differs briefly.
 const FAILURES_MIN: u32 = 3;
 
@@ -57,7 +56,7 @@ pub(crate) fn attach(
         Arc::new(Client::new(archive, runtime.handle().clone(), store.offloading.fetched_bytes.clone()));
     store.offloading.attach(client.clone(), uploads);
     let pause_max = host.common.archive_every.saturating_mul(INTERVALS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
-    let passes = Passes::new(store, client, pause_max * PAUSES_PER_RETRY);
+    let passes = Passes::new(store, client, pause_max);
     Ok((runtime, move |stop: Stop| run(passes, &log, pause_max, &stop)))
 }
 

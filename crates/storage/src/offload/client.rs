@@ -79,9 +79,27 @@ impl Client {
         self.suspect.lock().is_some()
     }
 
-    /// Reads one byte of the layer whose read has failed, or else of `other`. A listing needs other permissions.
-    pub(super) fn probe(&self, other: Option<LayerName>) -> io::Result<()> {
-        let (name, began) = (self.suspect.lock().take().or(other), Instant::now());
+    /// Stops probing a layer that the caller retries itself.
+    pub(super) fn forget_failure(&self, name: &LayerName) {
+        self.suspect.lock().take_if(|suspect| suspect == name);
+    }
+
+    /// Reads one byte of the layer whose read has failed, or else of one of `stubs`. A listing needs other permissions.
+    pub(super) fn probe(&self, stubs: &[LayerName]) -> io::Result<()> {
+        let name = self.suspect.lock().take().or(stubs.first().copied());
+        let result = self.read_byte(name);
+        // A9: one layer that hangs does not show that the archive does.
+        if self.check_stall().is_err()
+            && let Some(other) = stubs.iter().rfind(|other| Some(**other) != name)
+        {
+            return result.and(self.read_byte(Some(*other)));
+        }
+        result
+    }
+
+    /// Ends a stall, unless the request hangs too.
+    fn read_byte(&self, name: Option<LayerName>) -> io::Result<()> {
+        let began = Instant::now();
         let error = name.and_then(|name| self.request(&name, 0..1)().err());
         if error.is_none() || began.elapsed() < STALL_MIN {
             *self.stall.lock() = None;

@@ -1,8 +1,8 @@
 //! Compares a node's layers with one listing of the archive, and replaces them with stubs or stubs with files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use headwater_wal::layers::{Layer, LayerName, LayerStore, Staging, UNAVAILABLE};
 use tracing::{debug, info};
 
 use super::client::{Client, not_found};
+use super::failures::{Cause, Failures};
 use super::plan::{self, State};
 use crate::LogPrefix;
 
@@ -32,17 +33,16 @@ pub(super) struct Passes {
     pub(super) client: Arc<Client>,
     /// How long the last listing took.
     pub(super) listing_took: Duration,
-    /// The archive's corrupt layers, and when each was found. After `retry`, one may have been uploaded again.
-    corrupt: BTreeMap<LayerName, Instant>,
-    retry: Duration,
+    failures: Failures,
     /// The offloaded layers that the last listing lacked.
     missing: BTreeSet<LayerName>,
 }
 
 impl Passes {
-    pub(super) fn new(store: Arc<LayerStore>, client: Arc<Client>, retry: Duration) -> Passes {
-        let (listing_took, corrupt, missing) = Default::default();
-        Passes { store, client, listing_took, corrupt, retry, missing }
+    /// `pause_max` is the longest pause between two passes.
+    pub(super) fn new(store: Arc<LayerStore>, client: Arc<Client>, pause_max: Duration) -> Passes {
+        let failures = Failures::new(pause_max);
+        Passes { store, client, listing_took: Duration::ZERO, failures, missing: BTreeSet::new() }
     }
 
     /// `log` is what this node has committed, applied and flushed.
@@ -53,20 +53,24 @@ impl Passes {
         let began = Instant::now();
         let catalog = self.client.list(began)?;
         self.listing_took = began.elapsed();
-        self.corrupt.retain(|name, found| found.elapsed() < self.retry && catalog.find(name).is_some());
         let stubs = || layers.iter().map(|(layer, _)| layer).filter(|layer| layer.is_offloaded());
         let (listed, absent): (Vec<_>, Vec<_>) =
             stubs().partition(|layer| catalog.find(&layer.name).is_some());
         // They were not corrupt, so a whole history that reappears need not be verified again.
         listed.iter().filter(|layer| self.missing.contains(&layer.name)).for_each(|layer| layer.set_valid());
-        let probed = self.client.probe(listed.first().map(|layer| layer.name));
+        let probed = self.client.probe(&Vec::from_iter(listed.iter().map(|layer| layer.name)));
         // A2: an archive that has none of the offloaded layers, and shows no sign of having had them, is probably the
         // wrong one, and gets no later ones.
         let has_held = |stub: &Layer| self.client.has_held(stub, &log.lineage.history).unwrap_or(false);
         let doubted = absent.last().filter(|stub| listed.is_empty() && !has_held(stub));
         self.store.offloading.is_confirmed.store(doubted.is_none(), Relaxed);
         let end = doubted.map_or(Lsn::new(u64::MAX), |stub| stub.name.to);
+        let work_began = Instant::now();
+        self.failures.begin_pass(work_began, |name| catalog.find(name).is_some());
         let result = self.replace(&layers, &catalog, log, end).and_then(|()| self.recall(&catalog, log));
+        if result.is_ok() && work_began.elapsed() < PASS_MAX {
+            self.failures.end_pass();
+        }
         self.missing.clear();
         for layer in absent.into_iter().filter(|layer| self.store.has(layer)) {
             self.missing.insert(layer.name);
@@ -94,7 +98,7 @@ impl Passes {
         }
         // H3: a layer lacks what was removed before its horizon.
         let [current, superseded] =
-            catalog.split(history, |name| name.horizon <= log.end && !self.corrupt.contains_key(name));
+            catalog.split(history, |name| name.horizon <= log.end && !self.failures.is_corrupt(name));
         let limit = self.store.offload_above();
         let states = Vec::from_iter(layers.iter().map(|(layer, awaits_upload)| {
             let is_stale = layer.is_corrupt()
@@ -117,37 +121,49 @@ impl Passes {
     }
 
     fn offload(&mut self, layer: &Arc<Layer>, names: &[LayerName]) -> Outcome {
+        if self.failures.skips(names) {
+            return Ok(());
+        }
         let mut verified = Vec::new();
         for name in names {
-            if !self.store.can_offload(layer, names) || self.corrupt.contains_key(name) {
+            if !self.store.can_offload(layer, names) {
                 return Ok(());
             }
+            self.client.check_stall()?;
             match self.store.verify_archived(*name) {
                 Ok(copy) => verified.push(copy),
-                Err(error) if error.kind() == UNAVAILABLE => return Err(error.into()),
-                // A prune has deleted it since the listing.
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-                Err(_) => {
-                    self.corrupt.insert(*name, Instant::now());
+                Err(error) => {
+                    self.set_failed(*name, &error);
                     return Ok(());
                 }
             }
+            self.failures.succeeded(name);
         }
         self.store.offload(layer, &verified)?;
         debug!(target: LOG_TARGET, file = %layer.name, "history file offloaded");
         Ok(())
     }
 
+    /// A9: passes skip the work that needs this layer of the archive, until they retry it.
+    fn set_failed(&mut self, name: LayerName, error: &io::Error) {
+        let cause = match error.kind() {
+            // If a prune has deleted it, the next listing ends the failure.
+            UNAVAILABLE | ErrorKind::NotFound => Cause::Unreadable(error.to_string()),
+            _ => Cause::Corrupt,
+        };
+        self.failures.add(name, cause, Instant::now());
+        self.client.forget_failure(&name);
+    }
+
     /// Once offloading is off, brings the offloaded layers back, provided that all of them fit (A5). While it is on, the
     /// RW brings back those of a discarded epoch, to upload them again (A2).
-    fn recall(&self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
+    fn recall(&mut self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
         let (staging, began) = (Staging::at(self.store.dir().with_extension("recall")), Instant::now());
         staging.discard()?;
         let is_off = self.store.offload_above().is_none();
+        let store = self.store.clone();
         let is_orphan = |layer: &Layer| {
-            self.store.rewrites_archive()
-                && !catalog.has_in(&layer.name, &log.lineage.history)
-                && self.store.has_room()
+            store.rewrites_archive() && !catalog.has_in(&layer.name, &log.lineage.history) && store.has_room()
         };
         for layer in self.store.layers().iter().rev().take_while(|_| began.elapsed() < PASS_MAX) {
             let Some(copy) = catalog
@@ -156,6 +172,10 @@ impl Passes {
             else {
                 continue;
             };
+            if self.failures.skips(&[layer.name]) {
+                continue;
+            }
+            self.client.check_stall()?;
             staging.prepare(&log.lineage)?;
             let left = if is_off { self.offloaded_bytes(catalog) } else { 0 };
             staging.check_room(left).map_err(|error| {
@@ -166,8 +186,14 @@ impl Passes {
                 let part = contents.read_range(at..copy.bytes.min(at + PART_BYTES));
                 part.map(Vec::from).map_err(|error| self.store.failed(layer, error))
             });
-            if !staging.add::<FileError>(layer.name, parts)? {
-                return Err(self.store.failed(layer, ErrorKind::InvalidData.into()).into());
+            match staging.add::<FileError>(layer.name, parts) {
+                Ok(true) => self.failures.succeeded(&layer.name),
+                Ok(false) => return Err(self.store.failed(layer, ErrorKind::InvalidData.into()).into()),
+                Err(error) if error.source.kind() == UNAVAILABLE => {
+                    self.set_failed(layer.name, &error.source);
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
             }
             self.store.repair(layer, &[Layer::at(staging.dir(), layer.name)?], &|| false)?;
             if left == copy.bytes {
@@ -191,8 +217,15 @@ impl Passes {
                  or copy the previous archive into it",
                 self.missing.len()
             )
-        } else if let Some(copy) = self.corrupt.keys().find_map(|name| catalog.find(name)) {
-            format!("{} is corrupt in the archive", self.client.archive.layer_name(copy))
+        } else if let Some((name, cause)) = self.failures.first()
+            && let Some(copy) = catalog.find(name)
+        {
+            match cause {
+                Cause::Corrupt => {
+                    format!("{} is corrupt in the archive", self.client.archive.layer_name(copy))
+                }
+                Cause::Unreadable(why) => why.clone(),
+            }
         } else if self.store.offload_above().is_some() && catalog.has_diverged(&log.lineage.history) {
             "the archive has diverged, or its latest epoch is another cluster's; the RW's status has the details"
                 .into()

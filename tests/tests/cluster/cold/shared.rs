@@ -1,4 +1,4 @@
-//! Shared storage, rules A1 to A7 of `docs/internals/rules.md`.
+//! Shared storage, rules A1 to A9 of `docs/internals/rules.md`.
 
 mod branches;
 mod bucket;

@@ -84,6 +84,38 @@ async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
+    let server = S3::start().await;
+    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let mut cluster = start(&backup, |rw| through(rw, &proxy.address).unset("offload-above")).await;
+    fill(&cluster, 0..200).await;
+    until(&cluster.rw, "it has files", |status| status.files > 1).await;
+    cluster.rw.kill();
+    let all = files(&cluster.rw);
+    let refuse = |file: &PathBuf| {
+        let object = name_of(file).to_string();
+        proxy.inject(move |request| {
+            (request.starts_with("GET") && request.contains(&object)).then_some(Fault::Status(403))
+        });
+    };
+
+    refuse(&all[0]);
+    cluster.rw.set("offload-above", "0").start().await;
+    until_error(&cluster.rw, &name_of(&all[0]).to_string()).await;
+    until(&cluster.rw, "it offloads the others", |status| status.files == 1).await;
+    assert!(all[0].exists());
+    assert_serves(&cluster.rw, 0..200).await;
+    proxy.inject(|_| None);
+    offloaded(&cluster.rw).await;
+
+    // The newest files are brought back first.
+    cluster.rw.kill();
+    refuse(files(&cluster.rw).last().unwrap());
+    cluster.rw.set("offload-above", "off").start().await;
+    until(&cluster.rw, "it brings back the others", |status| status.offloaded_files == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
     let server = S3::start().await;
     let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
