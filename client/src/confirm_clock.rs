@@ -11,13 +11,13 @@ use crate::{Client, ClientError, operation};
 pub struct ClockConfirmation {
     /// The RW's clock just before the confirmation, in Unix ms.
     pub time_ms: u64,
-    /// Whether age limits were waiting for it.
+    /// Whether the clock was in doubt, so that age limits counted only running time.
     pub was_waiting: bool,
 }
 
 impl Client {
-    /// Confirms that the RW's clock is right, so that age limits resume after a clock jump or a long downtime. It needs
-    /// the role `admin`, and is safe to repeat.
+    /// Confirms that the RW's clock is right, so that age limits follow it again after a jump or a long downtime.
+    /// It needs the role `admin`, and is safe to repeat.
     ///
     /// The RW then removes the entries that are too old by that clock, which cannot be undone.
     pub async fn confirm_clock(&self) -> Result<ClockConfirmation, ClientError> {

@@ -29,7 +29,7 @@
 //! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
 //! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
 //! | Erase removed entries from all files | [`erase`](Client::erase) |
-//! | Resume age limits after a clock jump | [`confirm_clock`](Client::confirm_clock) |
+//! | Confirm the clock for age limits | [`confirm_clock`](Client::confirm_clock) |
 //!
 //! A [`Client`] retries a write until its deadline, and the write takes effect at most once. [`ClientError::kind`] tells
 //! whether a failed write may have committed.

@@ -199,7 +199,7 @@ groups:
         labels: { severity: page }
         annotations:
           problem: retention-clock
-          summary: "{{ $labels.instance }}: Age limits wait, because the RW's clock is in doubt"
+          summary: "{{ $labels.instance }}: Age limits count only running time, because the RW's clock is in doubt"
           description: Correct the RW's clock if it is wrong. If it is right, run `headwater retention confirm-clock`.
           runbook: docs/operations/runbooks.md#check-the-clock-for-retention
 

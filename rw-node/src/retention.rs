@@ -1,6 +1,7 @@
 //! Schedules the passes that enforce the retention policies. `docs/internals/rules.md` has the T rules.
 
 mod clock;
+mod observed;
 mod pass;
 pub(crate) mod progress;
 pub(crate) mod timekeeper;
@@ -12,11 +13,12 @@ use std::time::{Duration, Instant};
 use futures_util::future::join3;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
+use headwater_protocol::clock::Misdated;
 use headwater_shard_log::Whole;
 use tokio::time::{sleep, timeout};
 
 use crate::service::Rw;
-use clock::ExpiryTime;
+use clock::Ages;
 use pass::Pass;
 
 /// T4: the time for which every entry stays visible, so that consumers that have caught up receive it.
@@ -24,6 +26,34 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The pause after a pass is at least this multiple of its planning time, or [`PAUSE_MAX`] if that is less.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// What a pass depends on, apart from the wall clock.
+#[derive(PartialEq)]
+enum Inputs {
+    Dated {
+        settled: Lsn,
+        misdated: Vec<Misdated>,
+    },
+    /// `aged` has the LSN up to which the log exceeds each age limit.
+    Observed {
+        settled: Lsn,
+        aged: Vec<Lsn>,
+    },
+}
+
+impl Inputs {
+    fn new(policies: &Policies, ages: &Ages, settled: Lsn) -> Inputs {
+        match ages {
+            Ages::Dated(time) => Inputs::Dated { settled, misdated: time.misdated.clone() },
+            Ages::Observed(marks) => {
+                let limits =
+                    policies.all().iter().flat_map(|policy| [policy.max_age_ms, policy.tombstone_age_ms]);
+                let aged = limits.flatten().map(|age_ms| observed::older_than(marks, age_ms)).collect();
+                Inputs::Observed { settled, aged }
+            }
+        }
+    }
+}
 
 /// Runs until it is aborted.
 pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>) {
@@ -35,7 +65,8 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
     // The writer signals policy changes, because watching the policies' shard would add a lookup to every write.
     let mut changes = committer.writer.policies_changed.subscribe();
     // The last pass's inputs and `valid_until_ms`. Passes are skipped until the inputs change or that time has come.
-    let (mut inputs, mut valid_until_ms) = ((Lsn::ZERO, Vec::new()), 0);
+    let mut inputs = None;
+    let mut valid_until_ms = 0;
     let mut has_compared = false;
     loop {
         let changed = *changes.borrow_and_update();
@@ -51,11 +82,11 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
             timekeeper::compare(rw).await;
         }
         has_compared = policies.has_age_limit();
-        let time = if has_compared { timekeeper::time(rw) } else { ExpiryTime::default() };
-        let previous = std::mem::replace(&mut inputs, (settled, time.misdated.clone()));
-        if inputs != previous || time.now_ms >= valid_until_ms {
+        let ages = if has_compared { timekeeper::ages(rw) } else { Ages::Observed(Vec::new()) };
+        let previous = inputs.replace(Inputs::new(&policies, &ages, settled));
+        if inputs != previous || ages.now_ms() >= valid_until_ms {
             *progress.began.lock() = Some(Instant::now());
-            let pass = Pass::run(rw, time, settled).await;
+            let pass = Pass::run(rw, ages, settled).await;
             *progress.began.lock() = None;
             valid_until_ms = if pass.error.is_none() { pass.valid_until_ms } else { 0 };
             pause = if pass.has_backlog {
@@ -82,6 +113,6 @@ async fn load_policies(rw: &Rw, lsn: Lsn) -> Policies {
     let policies = loaded.unwrap_or_default().0;
     rw.timekeeper.has_age_limit.store(policies.has_age_limit(), Ordering::Relaxed);
     // This updates the status.
-    timekeeper::time(rw);
+    timekeeper::ages(rw);
     policies
 }

@@ -27,7 +27,7 @@ pub(crate) enum RetentionCommand {
     /// Remove a policy; the one with the next shorter prefix then applies
     #[command(after_long_help = help!("retention-remove", "retention-policy"))]
     Remove(RemoveArgs),
-    /// Confirm that the RW's clock is right; age limits then resume after a jump or downtime
+    /// Confirm that the RW's clock is right; age limits then follow it after a jump or downtime
     #[command(after_long_help = help!("retention-confirm-clock"))]
     ConfirmClock,
 }
@@ -167,7 +167,7 @@ async fn confirm_clock(out: Output, cluster: &ClusterArgs) -> Result<Exit, Failu
     let ClockConfirmation { time_ms, was_waiting, .. } =
         client.confirm_clock().await.map_err(Failure::of("confirming the clock"))?;
     Ok(out.outcome(Exit::Done, &json!({ "time_ms": time_ms, "was_waiting": was_waiting }), || {
-        let effect = if was_waiting { "age limits resume" } else { "no age limit was waiting" };
+        let effect = if was_waiting { "age limits follow it again" } else { "no age limit was affected" };
         format!("confirmed the RW's time, {}; {effect}", time::format(time_ms))
     }))
 }
@@ -219,7 +219,7 @@ async fn warn_if_unenforced(out: Output, client: &Client) {
         out.note(format_args!("warning: retention policies are not enforced: {why}"));
     } else if let Some(why) = retention.clock_doubt {
         out.note(format_args!(
-            "warning: age limits wait: {why}; see `headwater retention confirm-clock --help`"
+            "warning: age limits count only running time: {why}; see `headwater retention confirm-clock --help`"
         ));
     }
 }

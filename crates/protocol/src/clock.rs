@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::internal::ObservedAges;
+
 /// Clocks that differ by at most this agree, and a step of at most this is no jump.
 pub const TOLERANCE_MS: u64 = 60_000;
 /// The number of [`Misdated`] periods that are remembered.
@@ -49,6 +51,10 @@ pub struct ClockRecord {
     pub confirmed: bool,
     /// The latest periods, oldest first.
     pub misdated: Vec<Misdated>,
+    /// The ages by which entries expire while the wall clock is in doubt. Version 0.1.2 drops them.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed: Option<ObservedAges>,
 }
 
 impl ClockRecord {
@@ -76,9 +82,10 @@ impl ClockRecord {
     pub fn following(&self, shared: &ClockRecord, wall_ms: u64) -> ClockRecord {
         let mut merged = shared.clone();
         merged.add_misdated(&self.misdated);
+        merged.observed = merged.observed.or_else(|| self.observed.clone());
         match shared.trusted_ms {
             Some(_) => ClockRecord { wall_ms, confirmed: false, ..merged },
-            None => ClockRecord { misdated: merged.misdated, ..self.clone() },
+            None => ClockRecord { misdated: merged.misdated, observed: merged.observed, ..self.clone() },
         }
     }
 }

@@ -1,8 +1,20 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::{EpochStart, Lsn};
+
 const UNKNOWN_PREFIX: &str = "unknown-";
+
+/// For how long RWs have been running since the log reached some LSNs (T5). No wall clock affects it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ObservedAges {
+    /// The last epoch of the log to which the LSNs refer.
+    pub epoch: EpochStart,
+    /// Each is an LSN, and the least age in ms of the records up to it. The oldest comes first.
+    pub marks: Vec<(Lsn, u64)>,
+}
 
 /// Stands in a member list for the address of `node`, which the list's holder does not know (F24).
 ///

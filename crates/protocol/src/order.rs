@@ -61,7 +61,7 @@ pub enum AdminCommand {
         /// The new format.
         format: u32,
     },
-    /// To the RW: its wall clock is right, so age limits need not wait (T5).
+    /// To the RW: its wall clock is right, so entries may expire by it (T5).
     ConfirmClock,
     /// To an RO: store the RW's trusted time (T5). The acknowledgement is the [`ClockRecord`] that the RO then has.
     ShareClock {

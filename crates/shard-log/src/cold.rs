@@ -23,7 +23,7 @@ pub struct Cold {
     is_exact: bool,
     last_lsn: Lsn,
     marks: Vec<(u64, Lsn)>,
-    /// The first entry's time once retention has looked it up, or else 0. It is not stored.
+    /// The first entry's time or marked LSN once retention has looked it up, or else 0. It is not stored.
     pub(crate) first_ms: u64,
 }
 

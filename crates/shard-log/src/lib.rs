@@ -42,6 +42,8 @@ pub mod query;
 pub mod copy;
 pub mod feed;
 pub mod retention;
+#[doc(hidden)]
+pub mod internal;
 
 pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;

@@ -19,9 +19,18 @@ pub use search::Search;
 const SLICE: u64 = 16_384;
 /// Stands for the time of an entry that has none. The policies supply that, so it can change while it is remembered.
 const UNDATED: u64 = u64::MAX;
+/// Marks an LSN that stands for an entry's time, under [`Aged`]. No time or LSN has this bit.
+const LSN_BIT: u64 = 1 << 63;
 
 fn time_of(meta: PackedMeta) -> u64 {
     meta.get().map_or(UNDATED, |meta| meta.time_ms)
+}
+
+/// See [`aged_up_to`](crate::internal::aged_up_to).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Aged {
+    pub(crate) end: Lsn,
+    pub(crate) undated: Lsn,
 }
 
 /// A policy at one time.
@@ -34,6 +43,7 @@ pub struct Limits {
     undated_ms: u64,
     settled: Lsn,
     misdated: [Misdated; MISDATED_MAX],
+    pub(crate) aged: Option<Aged>,
 }
 
 impl Limits {
@@ -41,7 +51,16 @@ impl Limits {
     pub fn new(policy: &RetentionPolicy, now_ms: u64, undated_ms: u64, settled: Lsn) -> Limits {
         let [entries, bytes] = [policy.max_entries, policy.max_bytes].map(|limit| limit.unwrap_or(u64::MAX));
         let misdated = Default::default();
-        Limits { entries, bytes, age_ms: policy.max_age_ms, now_ms, undated_ms, settled, misdated }
+        Limits {
+            entries,
+            bytes,
+            age_ms: policy.max_age_ms,
+            now_ms,
+            undated_ms,
+            settled,
+            misdated,
+            aged: None,
+        }
     }
 
     /// Entries that are dated within these periods age from their corrected time (T5). It uses the last [`MISDATED_MAX`].
@@ -65,8 +84,22 @@ impl Limits {
         Some((tombstone, Limits { age_ms: Some(age_ms), ..self }.expiry(time_ms)))
     }
 
+    /// What decides an entry's age: its time, or its marked LSN.
+    fn time_of(&self, meta: PackedMeta) -> u64 {
+        if self.aged.is_some() && meta.get().is_some() { meta.lsn().get() | LSN_BIT } else { time_of(meta) }
+    }
+
+    /// Whether `time_ms`, which an earlier plan has remembered, is of the kind that these limits compare.
+    fn can_judge(&self, time_ms: u64) -> bool {
+        time_ms == UNDATED || (time_ms > 0 && (time_ms & LSN_BIT != 0) == self.aged.is_some())
+    }
+
     fn has_expired(&self, time_ms: u64) -> bool {
-        self.now_ms > self.expiry(time_ms)
+        match self.aged {
+            Some(aged) if time_ms == UNDATED => aged.undated <= aged.end,
+            Some(aged) => Lsn::new(time_ms & !LSN_BIT) <= aged.end,
+            None => self.now_ms > self.expiry(time_ms),
+        }
     }
 }
 
@@ -137,7 +170,8 @@ impl Plan {
 
     /// Until this time, a shard that needed no cut needs none unless it changes.
     pub fn valid_until_ms(&self) -> u64 {
-        self.kept_ms.map_or(u64::MAX, |time_ms| self.limits.expiry(time_ms))
+        let kept_ms = self.kept_ms.filter(|_| self.limits.aged.is_none());
+        kept_ms.map_or(u64::MAX, |time_ms| self.limits.expiry(time_ms))
     }
 
     /// Keeps the time that was read from a file, so that later plans need not read it. Call it once the cut is applied.
@@ -161,7 +195,7 @@ impl Plan {
     /// Times can fall, so a bisection could let one wrongly dated entry remove all before it.
     fn limit_resident_age(&mut self, shard: &Shard) {
         for seqno in (self.cut..self.end.min(self.cut + SLICE)).flat_map(Seqno::new) {
-            let time_ms = time_of(shard.meta(seqno));
+            let time_ms = self.limits.time_of(shard.meta(seqno));
             if !self.limits.has_expired(time_ms) {
                 self.kept_ms = Some(time_ms);
                 return;
@@ -172,7 +206,9 @@ impl Plan {
     }
 
     fn prepare_searches(&mut self, cold: &Cold) {
-        let is_known = cold.first_ms > 0 && self.cut == self.lo && !self.limits.has_expired(cold.first_ms);
+        let is_known = self.limits.can_judge(cold.first_ms)
+            && self.cut == self.lo
+            && !self.limits.has_expired(cold.first_ms);
         self.kept_ms = is_known.then_some(cold.first_ms);
         let is_needed = cold.data_bytes() > self.cold_bytes || (self.limits.age_ms.is_some() && !is_known);
         self.cold = (is_needed && self.cut < self.end).then(|| cold.clone());

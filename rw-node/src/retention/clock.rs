@@ -1,4 +1,4 @@
-//! Decides whether entries may expire by the wall clock (T5). It reads no clock and does no I/O.
+//! Decides whether entries expire by the wall clock or by running time (T5). It reads no clock and does no I/O.
 //!
 //! An *offset* is a time minus the monotonic time since the RW started. That of a clock changes only when it is set.
 
@@ -9,13 +9,19 @@ use std::fmt;
 use std::time::Duration;
 
 use headwater_protocol::clock::{ClockRecord, Misdated, TOLERANCE_MS};
+use headwater_protocol::{History, Lsn};
 use humantime_serde::re::humantime::format_duration;
+
+use super::observed::{self, Mark};
 
 const TOLERANCE: i64 = TOLERANCE_MS.cast_signed();
 /// A longer downtime cannot be told from a jump.
 const DOWNTIME_MS: i64 = 15 * 60_000;
 /// A record is stored and shared again when it is this old.
 pub(super) const REFRESH_MS: u64 = 60_000;
+/// In doubt, that happens after this fraction of the RW's running time, so that a restart loses little of a short run.
+const REFRESH_DIVISOR: u64 = 4;
+const REFRESH_MS_MIN: u64 = 500;
 
 /// A wall clock and the RW's monotonic clock at one instant.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +46,7 @@ pub(super) enum Vote {
     Unreachable,
 }
 
-/// Why age limits wait.
+/// Why the wall clock is not trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Doubt {
     /// The wall clock is this many milliseconds ahead of the trusted time.
@@ -68,8 +74,24 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// The time by which a pass judges ages. By default, no entry has expired.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// What a pass judges ages by.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Ages {
+    /// The entries' times, while the wall clock is trusted.
+    Dated(ExpiryTime),
+    /// Their LSNs. Without marks, no entry has expired.
+    Observed(Vec<Mark>),
+}
+
+impl Ages {
+    /// The wall clock's time, or 0 if nothing depends on it.
+    pub(super) fn now_ms(&self) -> u64 {
+        if let Ages::Dated(time) = self { time.now_ms } else { 0 }
+    }
+}
+
+/// A trusted time.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ExpiryTime {
     pub(super) now_ms: u64,
     pub(super) misdated: Vec<Misdated>,
@@ -113,6 +135,9 @@ impl ExpiryClock {
         if offset.abs_diff(self.last.offset()) > TOLERANCE_MS {
             self.steady_from_ms = self.last.elapsed_ms.saturating_add_signed(offset);
         }
+        if let Some(observed) = &mut record.observed {
+            observed::advance(&mut observed.marks, now.elapsed_ms.saturating_sub(self.last.elapsed_ms));
+        }
         self.last = now;
         let ahead = self.trusted.map(|trusted| offset.saturating_sub(trusted));
         if ahead.is_some_and(|ahead| (-TOLERANCE..=self.margin).contains(&ahead)) {
@@ -126,6 +151,11 @@ impl ExpiryClock {
         let period =
             behind.map(|by_ms| Misdated::new(self.steady_from_ms.min(now.wall_ms), now.wall_ms, by_ms));
         record.add_misdated(period.as_slice());
+    }
+
+    /// Notes that the log of `history` had reached `end` before the last reading.
+    pub(super) fn mark(&mut self, history: &History, end: Lsn) {
+        observed::mark(&mut self.record.observed, history, end);
     }
 
     /// Trusts the time on which a majority of at least two members agrees. `votes` has one for each other member.
@@ -167,7 +197,13 @@ impl ExpiryClock {
         &self.record
     }
 
-    /// The time at the last reading, or why age limits wait.
+    /// The ages at the last reading. Call [`ExpiryClock::mark`] first, which fits the stored marks to this log.
+    pub(super) fn ages(&self) -> Ages {
+        let marks = || self.record.observed.as_ref().map_or(Vec::new(), |observed| observed.marks.clone());
+        self.time().map_or_else(|_| Ages::Observed(marks()), Ages::Dated)
+    }
+
+    /// The time at the last reading, or why it is in doubt.
     pub(super) fn time(&self) -> Result<ExpiryTime, Doubt> {
         let ClockRecord { wall_ms, trusted_ms, ref misdated, .. } = self.record;
         // The clock can have stepped back a little within a period, and have run on after its last stored reading.
@@ -189,9 +225,14 @@ impl ExpiryClock {
             (record.trusted_ms.map(|trusted| trusted == record.wall_ms), record.confirmed, starts)
         };
         let times = |record: &ClockRecord| [record.wall_ms, record.trusted_ms.unwrap_or(0)];
+        let refresh_ms = if self.record.trusted_ms == Some(self.record.wall_ms) {
+            REFRESH_MS
+        } else {
+            (self.last.elapsed_ms / REFRESH_DIVISOR).clamp(REFRESH_MS_MIN, REFRESH_MS)
+        };
         copy.is_none_or(|copy| {
             essence(copy) != essence(&self.record)
-                || times(copy).into_iter().zip(times(&self.record)).any(|(a, b)| a.abs_diff(b) >= REFRESH_MS)
+                || times(copy).into_iter().zip(times(&self.record)).any(|(a, b)| a.abs_diff(b) >= refresh_ms)
         })
     }
 }

@@ -12,12 +12,14 @@ use headwater_node::{Reply, Stop};
 use headwater_protocol::commit::{Effect, Operation, Outcome};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Lsn, ShardName};
+use headwater_shard_log::internal::aged_up_to;
 use headwater_shard_log::retention::{self, Limits, Plan};
 use headwater_shard_log::{ShardLog, Step};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::clock::ExpiryTime;
+use super::clock::Ages;
+use super::observed::older_than;
 use crate::config::RING_ENTRIES_MIN;
 use crate::service::Rw;
 use crate::write::condition::CommitCondition;
@@ -39,7 +41,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 type Decide<T> = fn(&Writer, Lsn, Vec<T>, CommitCondition) -> Decided;
 
 pub(super) struct Pass {
-    time: ExpiryTime,
+    ages: Ages,
     settled: Lsn,
     policies: Policies,
     /// The LSN of `policies`.
@@ -60,10 +62,10 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    /// Removes what exceeds the limits at `time`, of the entries up to `settled`.
-    pub(super) async fn run(rw: &Arc<Rw>, time: ExpiryTime, settled: Lsn) -> Pass {
+    /// Removes what exceeds the limits by `ages`, of the entries up to `settled`.
+    pub(super) async fn run(rw: &Arc<Rw>, ages: Ages, settled: Lsn) -> Pass {
         let mut pass = Pass {
-            time,
+            ages,
             settled,
             policies: Policies::default(),
             version: Lsn::ZERO,
@@ -110,16 +112,29 @@ impl Pass {
 
     fn plan_name(&mut self, log: &ShardLog, name: ShardName) {
         let Some(policy) = self.policies.of(name.as_str()) else { return };
-        let limits = Limits::new(policy, self.time.now_ms, self.policies.undated_ms, self.settled);
-        let limits = limits.with_misdated(&self.time.misdated);
-        match policy.tombstone_age_ms.and_then(|age_ms| limits.tombstone(log, &name, age_ms)) {
-            Some((tombstone, kept_ms)) if self.time.now_ms > kept_ms => {
+        let limits = Limits::new(policy, self.ages.now_ms(), self.policies.undated_ms, self.settled);
+        let limits = match &self.ages {
+            Ages::Dated(time) => limits.with_misdated(&time.misdated),
+            // Entries without an LSN precede log format 3, and so the policies.
+            Ages::Observed(marks) => {
+                aged_up_to(limits, older_than(marks, policy.max_age_ms.unwrap_or(u64::MAX)), self.version)
+            }
+        };
+        if let Some(age_ms) = policy.tombstone_age_ms
+            && let Some((tombstone, kept_ms)) = limits.tombstone(log, &name, age_ms)
+        {
+            let has_expired = match &self.ages {
+                Ages::Dated(time) => time.now_ms > kept_ms,
+                Ages::Observed(marks) => tombstone.lsn <= older_than(marks, age_ms),
+            };
+            if has_expired {
                 let scope_bytes = self.policies.scope_bytes(name.as_str());
                 self.tombstones.push((Step::expiring(name, tombstone.head, scope_bytes), tombstone.lsn));
+            } else {
+                self.valid_until_ms = self.valid_until_ms.min(kept_ms);
             }
-            Some((_, kept_ms)) => self.valid_until_ms = self.valid_until_ms.min(kept_ms),
-            None if policy.keeps_all() => {}
-            None => self.plans.extend(Plan::new(log, &name, limits)),
+        } else if !policy.keeps_all() {
+            self.plans.extend(Plan::new(log, &name, limits));
         }
     }
 
@@ -182,7 +197,7 @@ impl Pass {
         for batch in removals.chunks(fitting.min(COMMIT_SHARDS)) {
             let (began, mut pause, earlier_error) = (Instant::now(), RETRY_MIN, rw.retention.status().error);
             loop {
-                if headwater_wal::now_ms() < self.time.now_ms {
+                if headwater_wal::now_ms() < self.ages.now_ms() {
                     return ControlFlow::Break(());
                 }
                 let reply = commit(rw, self.version, batch.to_vec(), decide).await;

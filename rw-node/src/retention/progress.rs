@@ -27,13 +27,13 @@ impl Progress {
         status
     }
 
-    /// Logs when age limits start and stop waiting.
+    /// Logs when a doubt about the clock starts and ends.
     pub(super) fn set_doubt(&self, doubt: Option<Doubt>) {
         let mut status = self.status.lock();
         let doubt = doubt.filter(|_| !status.paused);
         match (&status.clock_doubt, doubt) {
-            (None, Some(why)) => warn!(%why, "the clock is in doubt; age limits wait"),
-            (Some(_), None) => info!("age limits no longer wait"),
+            (None, Some(why)) => warn!(%why, "the clock is in doubt; age limits count only running time"),
+            (Some(_), None) => info!("the clock is no longer in doubt"),
             _ => {}
         }
         status.clock_lag_ms = if let Some(Doubt::Ahead(ms)) = doubt { ms } else { 0 };

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 use uuid::Uuid;
 
-use super::clock::{ExpiryClock, ExpiryTime, REFRESH_MS, Reading, Vote};
+use super::clock::{Ages, ExpiryClock, REFRESH_MS, Reading, Vote};
 use crate::service::Rw;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -87,24 +87,23 @@ pub(super) async fn run(rw: &Rw) {
             compare(rw).await;
             compared = Instant::now();
         }
-        time(rw);
+        ages(rw);
         sleep(TICK).await;
     }
 }
 
-/// The time by which entries expire now. Shows in the status whether age limits wait.
-pub(super) fn time(rw: &Rw) -> ExpiryTime {
+/// The ages by which entries expire now. Shows in the status whether the clock is in doubt.
+pub(super) fn ages(rw: &Rw) -> Ages {
     let state = read(rw);
-    let time = state.clock.time();
     let has_age_limit = rw.timekeeper.has_age_limit.load(Ordering::Relaxed);
-    rw.retention.set_doubt(time.as_ref().err().copied().filter(|_| has_age_limit));
-    time.unwrap_or_default()
+    rw.retention.set_doubt(state.clock.time().err().filter(|_| has_age_limit));
+    state.clock.ages()
 }
 
 /// Trusts the wall clock on an operator's word.
 pub(crate) async fn confirm(rw: &Rw) {
     read(rw).clock.confirm();
-    time(rw);
+    ages(rw);
     store(rw).await;
 }
 
@@ -117,6 +116,8 @@ pub(super) async fn compare(rw: &Rw) {
 /// Takes a reading.
 fn read(rw: &Rw) -> MutexGuard<'_, State> {
     let mut state = rw.timekeeper.state.lock();
+    // Before the clocks are read, so that no marked record is younger than its mark.
+    let end = rw.wal.appended();
     let (jump, now) = (rw.wal.clock_jump(), rw.timekeeper.reading(now_ms()));
     // The WAL reads the clock for every record, so it also sees a jump back that was undone since the last reading.
     let seen = std::mem::replace(&mut state.jump, jump);
@@ -126,10 +127,11 @@ fn read(rw: &Rw) -> MutexGuard<'_, State> {
         state.clock.observe(Reading { wall_ms: now.wall_ms.saturating_add_signed(-jump.by_ms), ..now });
     }
     state.clock.observe(now);
+    state.clock.mark(rw.wal.history(), end);
     state
 }
 
-/// After a failure, the file keeps an earlier trusted time, which can only make a restarted RW wait.
+/// After a failure, the file keeps an earlier trusted time, and lower ages, which can only delay expiry.
 async fn store(rw: &Rw) {
     let mut stored = rw.timekeeper.stored.lock().await;
     let record = {

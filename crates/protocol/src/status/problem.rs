@@ -71,7 +71,8 @@ problem_kinds! {
         "Check the applications' latest writes, then run `headwater acknowledge-loss`.";
     LogInDoubt = 37, "log-in-doubt", Warning, "A log may have lost acknowledged records",
         "Start the absent members; a failover that depends on this node waits for them.";
-    RetentionClock = 35, "retention-clock", Warning, "Age limits wait, because the RW's clock is in doubt",
+    RetentionClock = 35, "retention-clock", Warning,
+        "Age limits count only running time, because the RW's clock is in doubt",
         "Correct the RW's clock if it is wrong. If it is right, run `headwater retention confirm-clock`.";
     HistoryFailing = 28, "history-failing", Warning, "History files cannot be written",
         "Check the data directory's free space and permissions; the memory quota fills meanwhile.";

@@ -25,7 +25,8 @@ pub struct RetentionStatus {
     pub removed_entries: u64,
     /// How far the trusted time is behind the wall clock. It is 0 without an age limit.
     pub clock_lag_ms: u64,
-    /// Why age limits wait: the RW does not trust its clock (T5). It is `None` without an age limit.
+    /// Why the RW does not trust its clock, so that age limits count only running time (T5). It is `None` without an
+    /// age limit.
     pub clock_doubt: Option<String>,
     /// Why it cannot enforce some policy.
     pub error: Option<String>,

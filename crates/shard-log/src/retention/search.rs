@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 
 use headwater_protocol::{Entry, Lsn, PackedMeta, ShardName};
 
-use super::{Limits, time_of};
+use super::Limits;
 use crate::{Cold, entries_memory};
 
 /// Where a search ends.
@@ -57,8 +57,9 @@ impl Search {
             return;
         }
         if let Goal::Age(limits) = self.goal {
-            if !limits.has_expired(time_of(meta)) {
-                (self.left.end, self.found_ms) = (self.left.start, Some(time_of(meta)));
+            let time_ms = limits.time_of(meta);
+            if !limits.has_expired(time_ms) {
+                (self.left.end, self.found_ms) = (self.left.start, Some(time_ms));
                 return;
             }
             self.expired_bytes += entries_memory(1, entry.data.len() as u64);

@@ -1,3 +1,6 @@
+use headwater_protocol::{Epoch, EpochStart};
+use uuid::Uuid;
+
 use super::Doubt::{Ahead, Behind, Unknown};
 use super::Vote::{Abstains, Unreachable};
 use super::*;
@@ -139,5 +142,87 @@ fn t5_a_record_is_stored_each_minute_and_after_a_jump() {
         let mut clock = started();
         read(&mut clock, start_ms, elapsed_ms);
         assert_eq!(clock.outdates(Some(&stored)), expected, "{start_ms} {elapsed_ms}");
+    }
+}
+
+/// The history after `history`, of a log that ended at `end`.
+fn next_epoch(history: &History, end: u64) -> History {
+    let epoch = EpochStart {
+        epoch: Epoch::new(history.0.len() as u64 + 1),
+        start: Lsn::new(end),
+        previous_end: Lsn::new(end),
+        previous_chain: 0,
+        lease_ms: 0,
+        node: Uuid::nil(),
+    };
+    History([&history.0[..], &[epoch]].concat())
+}
+
+/// The LSN up to which entries exceed `age_ms`, by a clock that is in doubt.
+fn aged(clock: &ExpiryClock, age_ms: u64) -> u64 {
+    let Ages::Observed(marks) = clock.ages() else { panic!("the clock is trusted") };
+    observed::older_than(&marks, age_ms).get()
+}
+
+#[test]
+fn t5_in_doubt_ages_are_the_running_time_whatever_the_wall_clock_shows() {
+    const HOUR: u64 = 60 * MINUTE;
+    let mut clock = started();
+    let mut history = History(Vec::new());
+    // The LSN is the total running time. The RW runs for 8 hours on each of 90 days.
+    let mut lsn = 0;
+    for day in 0..90 {
+        history = next_epoch(&history, lsn);
+        for elapsed_ms in (MINUTE..=8 * HOUR).step_by(MINUTE as usize) {
+            let wall_ms =
+                [NOW + day * DAY, NOW + 999 * DAY, NOW - 999 * DAY][(lsn / (5 * HOUR) % 3) as usize];
+            read(&mut clock, wall_ms, elapsed_ms);
+            lsn += MINUTE;
+            clock.mark(&history, Lsn::new(lsn));
+        }
+        // Every other time, an RO takes over.
+        let wall_ms = NOW + (day + 1) * DAY;
+        let ro = ClockRecord::default().following(clock.record(), wall_ms);
+        assert!(serde_json::to_string(&ro).unwrap().len() < 4000);
+        clock =
+            if day % 2 == 0 { restart(&clock, wall_ms) } else { ExpiryClock::new(Some(ro), None, wall_ms) };
+        for age_ms in [HOUR, DAY, 10 * DAY] {
+            let bounds = lsn.saturating_sub(age_ms * 3 / 2)..=lsn.saturating_sub(age_ms);
+            assert!(bounds.contains(&aged(&clock, age_ms)), "{day} {age_ms}: {}", aged(&clock, age_ms));
+        }
+    }
+}
+
+#[test]
+fn t5_ages_apply_only_to_the_log_that_was_observed() {
+    let first = next_epoch(&History(Vec::new()), 0);
+    let second = next_epoch(&first, 50);
+    let mut rw = ExpiryClock::new(None, None, NOW);
+    rw.mark(&second, Lsn::new(100));
+    read(&mut rw, NOW, DAY);
+    assert_eq!([aged(&rw, DAY - 1), aged(&rw, DAY)], [100, 0]);
+    let ro = ClockRecord::default().following(rw.record(), NOW);
+    for (history, expected) in [
+        (next_epoch(&second, 100), 100),
+        (next_epoch(&second, 70), 70),
+        (next_epoch(&next_epoch(&second, 70), 200), 70),
+        (next_epoch(&next_epoch(&first, 40), 200), 0),
+    ] {
+        let mut promoted = ExpiryClock::new(Some(ro.clone()), None, NOW);
+        promoted.mark(&history, Lsn::new(200));
+        assert_eq!(aged(&promoted, MINUTE), expected, "{history:?}");
+    }
+}
+
+#[test]
+fn t5_in_doubt_a_restart_loses_little_of_a_short_run() {
+    for (stored_ms, elapsed_ms, expected) in
+        [(0, 1000, true), (40_000, 50_000, false), (40_000, 55_000, true)]
+    {
+        let mut clock = restart(&started(), NOW + DAY);
+        read(&mut clock, NOW + DAY, stored_ms);
+        let stored = clock.record().clone();
+        read(&mut clock, NOW + DAY, elapsed_ms);
+        assert_eq!(clock.outdates(Some(&stored)), expected, "{stored_ms} {elapsed_ms}");
     }
 }

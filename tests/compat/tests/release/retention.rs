@@ -57,8 +57,12 @@ async fn stored_policies_are_enforced_and_keep_their_encoding() {
     node.set("retention-every", "10ms").start().await;
     let client = node.client(PATIENCE).await;
     // The node has no other member to check its clock against, and has been down since the data was written.
-    assert_eq!(enforced(&node, &client).await, [0, 5, 4, 0]);
-    client.confirm_clock().await.unwrap();
+    node.until_report("entries expire by running time", |report| {
+        report.retention.as_ref().is_some_and(|status| status.removed_entries == 15)
+    })
+    .await;
+    assert_eq!(enforced(&node, &client).await, [6, 5, 4, 0]);
+    assert!(client.confirm_clock().await.unwrap().was_waiting);
     let passes = node.report().await.retention.unwrap().passes;
     node.until_report("two more passes", |report| report.retention.as_ref().unwrap().passes > passes + 2)
         .await;

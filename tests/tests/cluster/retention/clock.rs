@@ -1,6 +1,9 @@
 //! T5: a single wrong clock cannot make entries expire.
 
+use std::time::Instant;
+
 use headwater_client::Promotion;
+use headwater_protocol::clock::ClockRecord;
 use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::cluster::connect;
 use headwater_tests::faulty_host::FaultyHost;
@@ -40,7 +43,7 @@ async fn restart(node: &mut Node) {
     node.start().await;
 }
 
-/// After a whole pass: the lowest seqno of `shard`, and whether the status says that age limits wait.
+/// After a whole pass: the lowest seqno of `shard`, and whether the status says that the clock is in doubt.
 async fn state(rw: &Node, shard: &str) -> (u64, bool) {
     pass(rw).await;
     let waits = rw.report().await.problems().iter().any(|problem| problem.kind == RetentionClock);
@@ -52,7 +55,7 @@ fn record(node: &Node) -> String {
 }
 
 async fn resumes(rw: &Node) {
-    until(rw, "age limits resume", |status| status.clock_doubt.is_none()).await;
+    until(rw, "the doubt ends", |status| status.clock_doubt.is_none()).await;
 }
 
 async fn promote(ro: &Node) {
@@ -61,7 +64,7 @@ async fn promote(ro: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t5_a_lone_rw_waits_for_the_operator_across_restarts() {
+async fn t5_a_lone_rw_keeps_its_doubt_across_restarts() {
     let (mut cluster, hosts) = start(0).await;
     restart(&mut cluster.rw).await;
     assert_eq!(state(&cluster.rw, "a").await, (0, false));
@@ -85,7 +88,46 @@ async fn t5_a_lone_rw_waits_for_the_operator_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t5_age_limits_wait_until_a_majority_agrees() {
+async fn t5_in_doubt_entries_age_by_running_time_across_restarts() {
+    const AGE: Duration = Duration::from_secs(1);
+    let (mut cluster, hosts) = start(0).await;
+    let end_of_a = append(&client(&cluster).await, &["a"]).await;
+    cluster.rw.kill();
+    hosts[0].set_clock_off_by(YEAR);
+    cluster.rw.start().await;
+    let began = Instant::now();
+    for shard in ["brief", "deleted", "kept"] {
+        write(&cluster, shard).await;
+    }
+    let writer = client(&cluster).await;
+    writer.delete(&name("deleted")).await.unwrap();
+    set(&writer, policy("deleted").with_tombstone_age(AGE)).await;
+    set(&writer, policy("brief").with_max_age(AGE)).await;
+    until(&cluster.rw, "the new entries expire", |status| status.removed_entries == 2).await;
+    assert!(began.elapsed() > AGE);
+    let is_gone = async || writer.bounds(&[name("deleted")], Strong).await.unwrap().shards[0].is_none();
+    eventually("the tombstone expires", async || is_gone().await.then_some(())).await;
+    assert_eq!(state(&cluster.rw, "a").await, (0, true));
+
+    let has_stored_age = || {
+        let stored: ClockRecord = serde_json::from_str(record(&cluster.rw).lines().next()?).unwrap();
+        stored
+            .observed?
+            .marks
+            .into_iter()
+            .find(|(lsn, age_ms)| *lsn >= end_of_a && *age_ms > AGE.as_millis() as u64)
+    };
+    eventually("the RW stores the ages", async || has_stored_age()).await;
+    cluster.rw.kill();
+    hosts[0].set_clock_off_by(-YEAR);
+    cluster.rw.start().await;
+    set(&client(&cluster).await, policy("a").with_max_age(AGE)).await;
+    assert_eq!(state(&cluster.rw, "a").await, (3, true));
+    assert_eq!(state(&cluster.rw, "kept").await, (0, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t5_the_doubt_lasts_until_a_majority_agrees() {
     let (mut cluster, hosts) = start(2).await;
     hosts[0].set_clock_off_by(YEAR);
     for _ in 0..2 {

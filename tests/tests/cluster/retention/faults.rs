@@ -127,15 +127,17 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
     let mut cluster = Cluster::start_of_equals(&[OFTEN], &["tcp"]).await;
+    fill(&cluster, 0..10).await;
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    // This passes for downtime, so the entries expire by the wall clock, but not by running time.
+    host.set_clock_off_by(600);
     cluster.rw.set("commit", "flushed:1").set("commit-when-short", "refuse").start().await;
     cluster.all_persisted().await;
-    fill(&cluster, 0..10).await;
     cluster.ros[0].kill();
     cluster.rw.until("the RO is detached", |status| status.replicas.is_empty()).await;
     let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
-    set(&local, policy("").with_max_age(Duration::from_millis(1))).await;
+    set(&local, policy("").with_max_age(Duration::from_secs(500))).await;
     until(&cluster.rw, "the truncates wait for an RO", |status| status.error.is_some()).await;
     host.set_clock_off_by(-86_400);
     let status = pass(&cluster.rw).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headwater_protocol::retention::RetentionPolicy;
+use headwater_shard_log::internal::aged_up_to;
 use headwater_shard_log::retention::{self, Plan};
 
 use super::*;
@@ -147,6 +148,32 @@ fn t2_a_wrong_time_removes_no_other_entry_and_is_read_only_once() {
         enforce(&node, &mut next, retention::Limits::new(&policy().with_max_entries(3), 0, 0, ALL)).unwrap();
         enforce(&node, &mut next, expired_before(75)).unwrap();
         assert_eq!(lowest(&node, "s"), 8);
+    }
+}
+
+#[test]
+fn t5_entries_expire_by_their_lsns_whatever_their_times() {
+    for is_evicted in [false, true] {
+        let node = Node::new();
+        let mut next = fill_dated(&node, [50, 9999, 1, 1, 60, 70, 80].map(|time| ("s".into(), time)));
+        let lsns = Vec::from_iter(node.log.read("s", resident).unwrap().iter().map(|(_, meta)| meta.lsn()));
+        assert!(!is_evicted || node.worker.evict_to(lsn(next - 1)).unwrap());
+        let read_bytes = || layers::status(&node.log, Some(&node.store)).unwrap().read_bytes;
+        let aged = |end| aged_up_to(expired_before(0), end, ALL);
+        // A plan of one kind must not use what the other kind has remembered.
+        for (limits, expected) in [
+            (expired_before(50), 0),
+            (aged(Lsn::ZERO), 0),
+            (aged(lsns[1]), 2),
+            (expired_before(55), 4),
+            (aged(lsns[3]), 4),
+            (aged(ALL), 6),
+        ] {
+            enforce(&node, &mut next, limits).unwrap();
+            let read = read_bytes();
+            enforce(&node, &mut next, limits).unwrap();
+            assert_eq!((lowest(&node, "s"), read_bytes()), (expected, read), "{limits:?}");
+        }
     }
 }
 
