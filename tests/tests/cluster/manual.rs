@@ -7,8 +7,8 @@ mod failover;
 mod links;
 mod log_lines;
 mod page;
+mod procedures;
 mod reference;
-mod runbooks;
 mod syntax;
 mod terminal;
 

@@ -25,10 +25,15 @@ pub(super) async fn deploy(page: &mut Page) {
     assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeafter");
 }
 
-/// Runs the first two blocks of the security page, with one certificate for all three addresses.
+/// The `subjectAltName` for every address of a terminal.
+pub(super) fn certified_hosts() -> String {
+    Vec::from_iter((1..=9).map(|host| format!("IP:10.0.0.{host}"))).join(",")
+}
+
+/// Runs the first two blocks of the security page, with one certificate for all hosts.
 pub(super) async fn create_security_files(terminal: &mut Terminal) {
     let script = String::from_iter(blocks(&read(SECURITY)).into_iter().take(2).map(|(_, code)| code));
-    let script = script.replace("DNS:localhost", "IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3");
+    let script = script.replace("DNS:localhost", &certified_hosts());
     terminal.succeed("mkdir -p /etc/headwater").await;
     let (code, output) = terminal.run("env -C /etc/headwater bash -e", &script).await;
     assert_eq!(code, 0, "{output}");

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::deploy::deploy;
 use super::failover::failover;
 use super::page::{Page, runnable};
-use super::runbooks::runbooks;
 use super::{manual, read, root};
 
 macro_rules! scenarios {
@@ -29,23 +28,25 @@ scenarios! {
     backup: "docs/operations/backup.md",
     deploy: "docs/operations/deploy.md",
     erase: "docs/guides/erase.md",
-    etcd: "docs/operations/etcd.md",
     failover: "docs/internals/life-of-a-failover.md",
     feed: "docs/guides/feed.md",
     http: "docs/guides/http.md",
     postgres: "docs/guides/postgres.md",
     read_leases: "docs/operations/read-leases.md",
     retention: "docs/guides/retention.md",
-    runbooks: "docs/operations/runbooks.md",
     shared_storage: "docs/operations/shared-storage.md",
 }
 
 /// The `security` tests run this page.
 pub(super) const SECURITY: &str = "docs/operations/security.md";
 
+/// The tests in `procedures` run these pages.
+pub(super) const PROCEDURES: [&str; 2] = ["docs/operations/etcd.md", "docs/operations/runbooks.md"];
+
 #[test]
 fn every_page_with_commands_has_a_scenario() {
-    for path in manual().filter(|path| !PAGES.iter().chain([&SECURITY]).any(|page| path.ends_with(page))) {
+    let pages = [PAGES, &PROCEDURES, &[SECURITY]].concat();
+    for path in manual().filter(|path| !pages.iter().any(|page| path.ends_with(page))) {
         let commands = runnable(&read(&path));
         assert!(
             commands.is_empty(),
@@ -113,24 +114,6 @@ async fn fill_archive(page: &mut Page, settings: &str) {
         .until("the log is archived", |nodes| nodes[0].positions.archived >= nodes[0].positions.visible)
         .await;
     terminal.stop(0).await;
-}
-
-/// Fills etcd's quota with old revisions of one key, and expects the page's commands to make it writable again.
-async fn etcd(page: &mut Page) {
-    let put = "head -c 200000 /dev/zero | etcdctl put key";
-    let terminal = &mut page.terminal;
-    terminal.succeed("export ETCDCTL_COMMAND_TIMEOUT=60s").await;
-    terminal.start_etcd("--quota-backend-bytes 2000000").await;
-    terminal.succeed(&format!("for i in $(seq 200); do {put} || break; done")).await;
-    assert!(terminal.succeed("etcdctl alarm list").await.contains("NOSPACE"));
-    let status: Value = serde_json::from_str(&terminal.succeed("etcdctl get other -w json").await).unwrap();
-    page.replace("REVISION", &status["header"]["revision"].to_string());
-    page.run_until("alarm disarm").await;
-    page.run_next().await;
-    let status: Value =
-        serde_json::from_str(&page.terminal.succeed("etcdctl endpoint status -w json").await).unwrap();
-    assert!(status[0]["Status"]["dbSize"].as_u64().unwrap() < 500_000, "{status}");
-    page.terminal.succeed(put).await;
 }
 
 async fn erase(page: &mut Page) {

@@ -49,7 +49,7 @@ impl Terminal {
         let mut shell = unshare("bash");
         shell.env_clear().env("PATH", path).env("HOME", dir.path()).current_dir(&dir).stdin(Stdio::piped());
         let mut terminal = Terminal { shell: shell.spawn().unwrap(), dir, nodes: Vec::new(), started: 0 };
-        terminal.succeed("set -o pipefail; ip link set lo up && for i in 1 2 3; do ip address add 10.0.0.$i dev lo; done").await;
+        terminal.succeed("set -o pipefail; ip link set lo up && for i in {1..9}; do ip address add 10.0.0.$i dev lo; done").await;
         Some(terminal)
     }
 
@@ -84,6 +84,12 @@ impl Terminal {
 
     /// Starts nodes, and waits only until they listen.
     pub(super) async fn spawn(&mut self, commands: &[&str]) {
+        let nodes = self.launch(commands).await;
+        self.nodes.extend(nodes);
+    }
+
+    /// Like [`Self::spawn`], but leaves the nodes to the caller. Returns the process id and address of each.
+    pub(super) async fn launch(&mut self, commands: &[&str]) -> Vec<(String, String)> {
         let mut pids = Vec::new();
         let first = self.started;
         self.started += commands.len();
@@ -93,23 +99,20 @@ impl Terminal {
                     .await,
             );
         }
+        let mut nodes = Vec::new();
         for (i, pid) in pids.into_iter().enumerate() {
             let ready_file = self.dir.path().join(format!(".ready{}", first + i));
-            self.nodes.push((pid, take(&ready_file, commands[i]).await));
+            nodes.push((pid, take(&ready_file, commands[i]).await));
         }
+        nodes
     }
 
-    /// Starts one etcd member, which serves on all of this network's addresses.
+    /// Starts one etcd member, which serves on all of this network's addresses. `$etcd` is its process id.
     pub(super) async fn start_etcd(&mut self, flags: &str) {
         let urls = "--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://127.0.0.1:2379";
-        self.succeed(&format!("etcd {urls} {flags} &>>~/.log &")).await;
+        self.succeed(&format!("etcd {urls} {flags} &>>~/.log & etcd=$!")).await;
         eventually("etcd serves", async || (self.run("etcdctl get key", "").await.0 == 0).then_some(()))
             .await;
-    }
-
-    /// Makes the other methods refer to `nodes`. Returns the previous ones, which keep running.
-    pub(super) fn replace_nodes(&mut self, nodes: Vec<(String, String)>) -> Vec<(String, String)> {
-        std::mem::replace(&mut self.nodes, nodes)
     }
 
     /// Crashes the running node at that index.

@@ -1,0 +1,25 @@
+//! The procedures of docs/operations, with the pages' own commands, on the recommended configuration.
+//!
+//! Each one ends with [`site::Site::assert_recovered`]. [`coverage`] lists the sections and their tests.
+
+mod archive;
+mod data;
+mod node;
+mod section;
+mod site;
+mod status;
+mod writer;
+
+mod coverage;
+
+mod aborted_promotion;
+mod backup;
+mod etcd;
+mod history;
+mod lost_quorum;
+mod replace;
+mod restarts;
+mod restore;
+mod rollback;
+mod rotation;
+mod shared_storage;

@@ -1,0 +1,97 @@
+//! Restarts, promotions and changes of membership: docs/operations/cluster.md.
+
+use super::section::Section;
+use super::site::{ALL, Site, WITHOUT_ETCD};
+
+async fn restart_one_at_a_time(site: &mut Site) {
+    let section = Section::new("cluster.md", "Starting and stopping");
+    for (node, signal) in ALL.into_iter().zip(["SIGTERM", "SIGINT"].into_iter().cycle()) {
+        site.signal(node, section.code("SIGHUP")).await;
+        site.append().await;
+        site.stop_with(node, section.code(signal)).await;
+        site.start(&[node]).await;
+        site.until_ready(node).await;
+    }
+    site.assert_recovered().await;
+}
+
+/// Stops the RW first, and starts it last. Then all nodes crash.
+async fn stop_and_start_all(site: &mut Site) {
+    let [rw, first, second] = site.voters().await;
+    for node in [rw, first, second, 3] {
+        site.stop(node).await;
+    }
+    for node in [3, second, first, rw] {
+        site.start(&[node]).await;
+    }
+    site.assert_healthy().await;
+    for node in ALL {
+        site.kill(node).await;
+    }
+    site.start(&ALL).await;
+    site.assert_recovered().await;
+}
+
+async fn switch_over(site: &mut Site) {
+    let section = Section::new("cluster.md", "Promotion");
+    let [_, _, ro] = site.voters().await;
+    let switchover = section.code("headwater switchover [--to NODE]");
+    site.run(&switchover.replace("[--to NODE]", &format!("--to {}", site.nodes[ro].name()))).await;
+    assert_eq!(site.rw().await, ro);
+    site.assert_recovered().await;
+}
+
+/// The promotion needs both ROs.
+async fn promote(site: &mut Site) {
+    let section = Section::new("cluster.md", "Promotion");
+    let [rw, other, ro] = site.voters().await;
+    let promote = section.code("headwater promote [--to NODE]");
+    let promote = promote.replace("[--to NODE]", &format!("--to {}", site.nodes[ro].name()));
+    site.stop(other).await;
+    site.append().await;
+    site.kill(rw).await;
+    site.assert_fails(&promote, section.code("--force")).await;
+    site.start(&[other]).await;
+    site.run(&promote).await;
+    assert_eq!(site.rw().await, ro);
+    site.start(&[rw]).await;
+    site.assert_recovered().await;
+}
+
+/// Adds a non-voter, converts it to a fourth voter, and removes it.
+async fn change_the_members(site: &mut Site) {
+    let section = Section::new("cluster.md", "Membership");
+    let new = site.add_node(1, &site.new_address());
+    site.nodes[new].set_all(&section.block("toml"));
+    site.start(&[new]).await;
+    site.assert_healthy().await;
+    site.stop(new).await;
+    site.until_healthy().await;
+
+    site.nodes[new].unset("voter");
+    site.start(&[new]).await;
+    site.assert_healthy().await;
+    assert!(site.run(section.code("headwater status")).await.contains(site.nodes[new].name()));
+    site.stop(new).await;
+    let forget = Section::new("runbooks.md", "Repair replication").code("headwater forget");
+    site.until_problem("member-missing").await;
+    site.run(&format!("{forget} {}", site.nodes[new].address())).await;
+    site.assert_recovered().await;
+}
+
+#[tokio::test]
+async fn with_etcd() {
+    let Some(mut site) = Site::open(&[]).await else { return };
+    restart_one_at_a_time(&mut site).await;
+    stop_and_start_all(&mut site).await;
+    switch_over(&mut site).await;
+    change_the_members(&mut site).await;
+}
+
+#[tokio::test]
+async fn without_etcd() {
+    let Some(mut site) = Site::open(&WITHOUT_ETCD).await else { return };
+    restart_one_at_a_time(&mut site).await;
+    stop_and_start_all(&mut site).await;
+    promote(&mut site).await;
+}

@@ -1,0 +1,59 @@
+//! Restores and drills: docs/operations/runbooks.md and backup.md.
+
+use super::node::Node;
+use super::section::Section;
+use super::site::{ALL, ARCHIVE, Site};
+
+const NEW_ARCHIVE: &str = "/mnt/backup/restored";
+
+/// Returns to a point before a write, in the archive's second epoch.
+async fn restore(site: &mut Site) {
+    let section = Section::new("runbooks.md", "Restore a cluster");
+    site.append().await;
+    site.assert_recovered().await;
+    let data = site.data_so_far().await;
+    let time = site.run("date -u +%FT%T.%3NZ").await;
+    site.append().await;
+    site.until_archived().await;
+
+    site.stop_all().await;
+    site.run("mv data old").await;
+    let restore =
+        section.code("headwater restore /mnt/backup/headwater --to DATA_DIR --time 2026-12-31T23:59:59Z");
+    let restore = restore.replace("DATA_DIR", site.nodes[0].data_dir());
+    site.run(&restore.replace("2026-12-31T23:59:59Z", time.trim())).await;
+    site.run(&format!("mkdir {NEW_ARCHIVE}")).await;
+    site.nodes.iter_mut().for_each(|node| _ = node.set(section.code("archive"), NEW_ARCHIVE));
+    site.return_to(data).await;
+    site.start(&ALL).await;
+    for node in ALL {
+        site.until_ready(node).await;
+    }
+    site.assert_recovered().await;
+}
+
+/// The nodes of a drill, with an archive of their own and no etcd.
+pub(super) async fn drill_nodes(site: &mut Site, name: &str) -> Vec<Node> {
+    let archive = format!("/mnt/backup/{name}");
+    site.run(&format!("mkdir {archive}")).await;
+    Node::cluster(&format!("{name}-nodes"), 7610, &[("archive", &archive), ("etcd", "off")])
+}
+
+/// Runs a drill beside the restored cluster, from its new archive.
+async fn rehearse(site: &mut Site) {
+    let section = Section::new("runbooks.md", "Rehearse a restore");
+    let data = site.data_so_far().await;
+    site.until_archived().await;
+    let nodes = drill_nodes(site, "drill").await;
+    let restore = section.code("headwater restore /mnt/backup/headwater --to DRILL_DIR");
+    site.run(&restore.replace(ARCHIVE, NEW_ARCHIVE).replace("DRILL_DIR", nodes[0].data_dir())).await;
+    site.beside(nodes, data, async |drill| _ = drill.run(section.code("headwater status")).await).await;
+    site.assert_recovered().await;
+}
+
+#[tokio::test]
+async fn a_cluster_is_restored_and_then_rehearses_a_restore() {
+    let Some(mut site) = Site::open(&[]).await else { return };
+    restore(&mut site).await;
+    rehearse(&mut site).await;
+}
