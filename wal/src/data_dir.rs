@@ -5,7 +5,7 @@
 //! | `<first LSN>.wal` | a log segment (`segment.rs`) |
 //! | `lock` | locked by the process that has the directory open |
 //! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
-//! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode and the doubt (`data_dir/small_files.rs`) |
+//! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode, the doubt and the absence (`data_dir/small_files.rs`) |
 //! | `pledge`, `members`, `commit`, `doubt`, `restored-commit`, `state.creating` | the same, up to log format 3 |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
@@ -22,9 +22,10 @@
 //! | `<why>-<n>/` | quarantined files, whose layers may be reused (`data_dir/reuse.rs`) |
 //! | `<why>-<n>.moving/` | a quarantine in progress |
 
+pub(crate) mod absence;
 mod adopt;
 mod clock_file;
-mod doubt;
+pub(crate) mod doubt;
 pub(crate) mod moved;
 mod node_file;
 pub(crate) mod read_only;
@@ -57,6 +58,7 @@ pub(crate) use self::reuse::quarantines;
 use self::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, SmallFiles};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
+use crate::recover::Doubt;
 use crate::reserve::{self, Reserve};
 use crate::segment::{
     BLOCK_BYTES, SEGMENT_EXTENSION, STATE_COPY, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
@@ -78,6 +80,8 @@ pub struct DataDir {
     changing_node: Mutex<()>,
     files: SmallFiles,
     assumed_commit: Mutex<Option<CommitMode>>,
+    /// The limit of the stored doubt. It is not stored, because an earlier release would raise the doubt and keep the limit.
+    doubt_limit: Mutex<Option<Lsn>>,
     /// Serializes access to the file `clock`, which has no copy and uses no spare.
     clock_file: Mutex<()>,
     pub(crate) reserve: Reserve,
@@ -125,6 +129,7 @@ impl DataDir {
             changing_node: Mutex::new(()),
             files,
             assumed_commit: Mutex::default(),
+            doubt_limit: Mutex::default(),
             clock_file: Mutex::new(()),
             reserve: Reserve::default(),
             space: Space::default(),
@@ -345,7 +350,7 @@ impl DataDir {
         let number = (1..u32::MAX).find(free).unwrap_or(u32::MAX);
         let target = self.path.join(format!("{why}-{number}.{MOVING}"));
         if why == DAMAGED && self.files.has_state() {
-            self.raise_doubt(Epoch::NONE, "it is corrupt")?;
+            self.raise_doubt(Epoch::NONE, Doubt::unlimited("it is corrupt"))?;
         }
         fs::create_dir(&target).map_err(FileError::of("create", &target))?;
         sync_dir(&self.path)?;

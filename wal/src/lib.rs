@@ -41,6 +41,7 @@ mod receive;
 mod reader;
 mod recent;
 mod segment_reader;
+mod sentinel;
 mod range_verifier;
 mod integrity;
 mod scrub;
@@ -52,6 +53,8 @@ mod compat;
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::data_dir::absence::{absence, can_store_absence, set_absence};
+    pub use crate::data_dir::doubt::doubt_limit;
     pub use crate::data_dir::moved::{is_copied, replace_members};
     pub use crate::data_dir::read_only::{LogEnd, ReadOnlyDir};
     pub use crate::data_dir::stored_mode::{StoredMode, reset_for_new_cluster, restored_mode};

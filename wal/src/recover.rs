@@ -10,10 +10,11 @@
 //! - A missing or short segment file, because a file is named only once it is complete (see `segment.rs`).
 //!   [`LogFiles::may_end_short`] is the one exception.
 //!
-//! Corruption in the last batch before a crash has no such proof. It is truncated like a torn tail, so both leave the
-//! log in doubt (`data_dir/doubt.rs`). A graceful shutdown covers that batch with a close record, unless writes were still
+//! Corruption in the last batch before a crash has no such proof. It is truncated like a torn tail, so both can leave
+//! the log in doubt (`recover/end.rs`). A graceful shutdown covers that batch with a close record, unless writes were still
 //! waiting for ROs.
 
+mod end;
 mod verified;
 
 use std::path::{Path, PathBuf};
@@ -32,7 +33,9 @@ use crate::record::{
 };
 use crate::record::{body_words, record_bytes};
 use crate::recovered::LogIdentity;
-use crate::segment::{self, BLOCK_BYTES, Layout, SegmentFile, remove_if_exists};
+use crate::segment::{self, Layout, SegmentFile, remove_if_exists};
+use crate::sentinel;
+pub(crate) use end::Doubt;
 use verified::Verified;
 
 /// Words that are read from disk at a time.
@@ -72,7 +75,7 @@ pub struct Torn {
     pub offset: u64,
     /// The same position as an LSN.
     pub lsn: Lsn,
-    /// The length up to the last nonzero byte.
+    /// The length up to the last byte that is not padding.
     pub bytes: u64,
     /// Why its first bytes are not a valid record.
     pub what: Flaw,
@@ -394,7 +397,7 @@ impl LogFiles {
     }
 
     /// Classifies the bytes after `end`, where verification failed with `flaw`: corrupt (an error) if they are proven
-    /// to have been durable, otherwise a torn tail, or `None` if all are zero.
+    /// to have been durable, otherwise a torn tail, or `None` if all are padding.
     fn classify_tail(&self, end: Lsn, flaw: Flaw) -> Result<Option<Torn>, OpenError> {
         let files_end = self.files_end();
         let is_copy = self.is_copy();
@@ -411,6 +414,9 @@ impl LogFiles {
             let searched = if words.iter().fold(0, |any, word| any | word) == 0 { &[] } else { &words[..] };
             for (i, word) in searched.iter().enumerate().filter(|(_, word)| **word != 0) {
                 let position = at.advance((i * WORD_BYTES) as u64);
+                if sentinel::is_padding(*word, position) {
+                    continue;
+                }
                 last_byte = position
                     .advance((word.to_le_bytes().iter().rposition(|b| *b != 0).unwrap_or(0) + 1) as u64);
                 if !is_copy
@@ -452,22 +458,6 @@ impl LogFiles {
         // After a quarantine, a node can receive an epoch of its own again.
         let is_received = |epoch: &EpochStart| self.copied > Some(epoch.start);
         self.history.current().is_some_and(|epoch| Some(epoch.node) != self.node || is_received(epoch))
-    }
-
-    /// F17. Why flushed records may have followed the log's end, if there is any sign of that. `adopted` is the start of
-    /// the checkpoint that this node last took from another.
-    pub(crate) fn doubt(&self, report: &Report, adopted: Lsn) -> Option<&'static str> {
-        if self.epochs.is_empty() {
-            let is_new = adopted == self.origin.lsn && self.copied.unwrap_or_default() <= adopted;
-            (!is_new).then_some("its segments are missing")
-        } else if report.closed {
-            None
-        } else if report.torn.is_some() {
-            Some("its last record is torn or corrupt")
-        } else {
-            // A zeroed block or a missing segment leaves no torn record if a record ends exactly before it.
-            report.end.get().is_multiple_of(BLOCK_BYTES as u64).then_some("it ends at a block boundary")
-        }
     }
 
     /// Makes the recovered log durable before it is trusted (W7).

@@ -16,7 +16,7 @@ use crate::layers;
 use crate::layers::LayerStore;
 use crate::receive::Received;
 use crate::record::{AnyRecord, Record};
-use crate::recover::LogFiles;
+use crate::recover::{Doubt, LogFiles};
 use crate::segment::{self, Layout};
 
 /// The most records, and about the most log, that are replayed together. Their shards must fit into the CPU's cache.
@@ -184,7 +184,7 @@ impl DataDir {
         mut replay: impl FnMut(&mut Vec<Received<R>>) -> Result<(), OpenError>,
     ) -> Result<Option<Recovered<R>>, OpenError> {
         let Some(found) = LogFiles::read(self.path(), origin)? else {
-            return self.raise_doubt(Epoch::NONE, "it is missing").map(|()| None);
+            return self.raise_doubt(Epoch::NONE, Doubt::unlimited("it is missing")).map(|()| None);
         };
         if found.cluster != cluster {
             let file = found.layout.path(found.origin.lsn);

@@ -44,6 +44,7 @@ use crate::dir_watch;
 use crate::durable::{flush_all, flush_data};
 use crate::error::{FileError, OpenError};
 use crate::record::WORD_BYTES;
+use crate::sentinel;
 pub(crate) use writer::SegmentWriter;
 
 const MAGIC: [u8; 8] = *b"HEADWAL\0";
@@ -287,6 +288,8 @@ impl Layout {
             file.write_all_at(&header.encode(), 0).map_err(FileError::of("write", &temp))?;
             file.write_all_at(bytemuck::cast_slice(records), self.offset(header.first))
                 .map_err(FileError::of("write", &temp))?;
+            self.write_sentinel(&file, header.first.advance(size_of_val(records) as u64))
+                .map_err(FileError::of("write", &temp))?;
             flush_all(&file).map_err(FileError::of("flush", &temp))?;
             fs::rename(&temp, &path).map_err(FileError::of("rename a file to", &path))
         });
@@ -296,6 +299,14 @@ impl Layout {
             return Err(error);
         }
         self.sync_dir()
+    }
+
+    /// Proves that the log ends at `end`, if that is a block boundary inside `file`. Elsewhere, zeros show it.
+    pub(crate) fn write_sentinel(&self, file: &File, end: Lsn) -> std::io::Result<()> {
+        if end == self.first(end) || !end.get().is_multiple_of(BLOCK_BYTES as u64) {
+            return Ok(());
+        }
+        file.write_all_at(&sentinel::at(end).to_le_bytes(), self.offset(end))
     }
 
     /// The end of the LSN space that the segment files hold; LSN 0 if there are none.

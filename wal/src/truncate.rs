@@ -17,29 +17,38 @@ use headwater_protocol::Lsn;
 
 use crate::durable::flush_all;
 use crate::error::FileError;
+use crate::record::WORD_BYTES;
 use crate::segment::{self, Layout, SegmentHeader, remove_if_exists};
-use crate::{flush_mark, marker, reserve};
+use crate::{flush_mark, marker, reserve, sentinel};
+
+/// How many bytes are checked and zeroed at a time.
+const ERASE_BYTES: u64 = 1 << 20;
 
 impl Layout {
-    /// Durably erases the log from `end` on: deletes the later files, and zeroes the rest of the one that holds `end`.
+    /// Durably erases the log from `end` on: deletes the later files, and leaves only padding in the one that holds `end`.
     pub(crate) fn erase_from(&self, end: Lsn) -> Result<(), FileError> {
         self.remove_from(end)?;
         self.sync_dir()?;
         change_if_exists(&self.path(end), "erase the end of", |file| {
-            let (mut at, mut bytes) = (self.offset(end), vec![0; 1 << 20]);
-            loop {
-                let read = file.read_at(&mut bytes, at)?;
-                if read == 0 {
-                    break;
-                }
-                if bytes[..read].iter().any(|byte| *byte != 0) {
-                    bytes.fill(0);
-                    file.write_all_at(&bytes[..read], at)?;
-                }
-                at += read as u64;
-            }
             if file.metadata()?.len() < self.file_bytes() {
                 file.set_len(self.file_bytes())?;
+            }
+            let segment_end = self.first(end).advance(self.segment_bytes);
+            let mut words = Vec::new();
+            let mut at = end;
+            while at < segment_end {
+                words.resize(segment_end.since(at).min(ERASE_BYTES) as usize / WORD_BYTES, 0);
+                file.read_exact_at(bytemuck::cast_slice_mut(&mut words), self.offset(at))?;
+                if !sentinel::is_all_padding(&words, at) {
+                    words.fill(0);
+                    file.write_all_at(bytemuck::cast_slice(&words), self.offset(at))?;
+                }
+                at = at.advance(size_of_val(&words[..]) as u64);
+            }
+            match self.write_sentinel(file, end) {
+                // The block may be a hole. Without its sentinel, a crash only leaves the log in doubt.
+                Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {}
+                written => written?,
             }
             flush_all(file)
         })

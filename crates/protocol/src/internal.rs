@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{EpochStart, Lsn};
+use crate::{Epoch, EpochStart, Lsn};
 
 const UNKNOWN_PREFIX: &str = "unknown-";
 
@@ -27,4 +27,23 @@ pub fn unknown_address(node: Uuid) -> String {
 /// Whether `address` is a result of [`unknown_address`].
 pub fn is_unknown_address(address: &str) -> bool {
     address.starts_with(UNKNOWN_PREFIX) && !address.contains(':')
+}
+
+/// An RW's record that some members have confirmed none of its writes after `lsn` (F17).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Absence {
+    /// The RW's epoch. The record says nothing about a later one.
+    pub epoch: Epoch,
+    /// The end of the RW's log when it stopped counting them.
+    pub lsn: Lsn,
+    /// Their ids.
+    pub nodes: Vec<Uuid>,
+}
+
+impl Absence {
+    /// An absence with these fields.
+    pub fn new(epoch: Epoch, lsn: Lsn, nodes: Vec<Uuid>) -> Absence {
+        Absence { epoch, lsn, nodes }
+    }
 }

@@ -10,7 +10,12 @@ use super::small_files::DOUBT;
 use crate::durable::flushing_is_off;
 use crate::error::{FileError, Flaw, OpenError};
 use crate::flush_mark::FlushMark;
-use crate::recover::{LogFiles, Report};
+use crate::recover::{Doubt, LogFiles, Report};
+
+/// In the epoch of [`DataDir::doubt`], no lost record ends after this LSN. Only the process that raised the doubt knows it.
+pub fn doubt_limit(dir: &DataDir) -> Option<Lsn> {
+    *dir.doubt_limit.lock()
+}
 
 impl DataDir {
     /// The latest epoch in which this node may have acknowledged records that its log has since lost.
@@ -49,12 +54,14 @@ impl DataDir {
                     log.corrupt(report.end, report.torn.as_ref().map_or(Flaw::Missing, |torn| torn.what))
                 );
             }
-            self.raise_doubt(log.history.epoch(), "it ends before its flushed LSN")?;
-        } else if let Some(why) = log.doubt(report, self.origin()?) {
-            self.raise_doubt(log.history.epoch(), why)?;
+            // A sentinel before the flushed LSN is from an older version of the segment.
+            let limit = log.flushed_limit(report)?.filter(|limit| *limit >= mark.lsn);
+            self.raise_doubt(log.history.epoch(), Doubt { why: "it ends before its flushed LSN", limit })?;
+        } else if let Some(doubt) = log.doubt(report, self.origin()?)? {
+            self.raise_doubt(log.history.epoch(), doubt)?;
         }
         if self.is_copy() {
-            self.raise_doubt(Epoch::MAX, "the data directory is a copy")?;
+            self.raise_doubt(Epoch::MAX, Doubt::unlimited("the data directory is a copy"))?;
         }
         Ok(())
     }
@@ -64,17 +71,25 @@ impl DataDir {
         self.files.has_state() && FlushMark::read(&self.path).is_copy
     }
 
-    /// Starts to doubt a log whose last known epoch is `epoch`. A node without other members has none to ask.
-    pub(crate) fn raise_doubt(&self, epoch: Epoch, why: &str) -> Result<(), OpenError> {
+    /// Starts to doubt a log whose last known epoch is `log_epoch`. A node without other members has none to ask.
+    pub(crate) fn raise_doubt(&self, log_epoch: Epoch, doubt: Doubt) -> Result<(), OpenError> {
         let (members, is_copy) = (self.members()?, self.is_copy());
         // A node persists an epoch's member list before it acknowledges anything in that epoch. A copy's list is as old as
         // its log, so any epoch and any member can have followed.
-        let epoch = if is_copy { Epoch::MAX } else { epoch.max(members.epoch) };
+        let epoch = if is_copy { Epoch::MAX } else { log_epoch.max(members.epoch) };
+        let stored = self.doubt()?;
+        let limit = doubt.limit.filter(|_| epoch == log_epoch);
+        // The limit must hold for an earlier doubt that still applies, too.
+        *self.doubt_limit.lock() = match stored {
+            Some(stored) if stored == epoch => doubt_limit(self).zip(limit).map(|(old, new)| old.max(new)),
+            Some(stored) if stored > epoch => None,
+            _ => limit,
+        };
         let is_member = members.nodes.iter().any(|member| member.node == self.node());
-        if !is_member || (members.nodes.len() == 1 && !is_copy) || self.doubt()? >= Some(epoch) {
+        if !is_member || (members.nodes.len() == 1 && !is_copy) || stored >= Some(epoch) {
             return Ok(());
         }
-        tracing::warn!(why, "the log may have lost acknowledged records");
+        tracing::warn!(why = doubt.why, "the log may have lost acknowledged records");
         // On a full disk without a reserve, the node cannot promise either, but it can serve reads.
         Ok(self.write_or_remember(DOUBT, &epoch)?)
     }

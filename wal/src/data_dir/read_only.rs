@@ -117,7 +117,8 @@ impl ReadOnlyDir {
                 let adopted =
                     if is_new { log.origin.lsn } else { read_origin(&self.path).unwrap_or_default() };
                 end.doubt = log
-                    .doubt(&report, adopted)
+                    .doubt(&report, adopted)?
+                    .map(|doubt| doubt.why)
                     .or(stored.map(|_| "its node had not caught up since a crash or a rollback"));
             }
         }

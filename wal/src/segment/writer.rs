@@ -12,6 +12,7 @@ use crate::direct::{ALIGN_BYTES, AlignedBuffer, BUFFER_BYTES, DirectFile};
 use crate::durable::flush_data;
 use crate::error::FileError;
 use crate::record::WORD_BYTES;
+use crate::sentinel;
 
 // An aligned LSN is then an aligned file offset.
 const _: () = assert!(BLOCK_BYTES.is_multiple_of(ALIGN_BYTES));
@@ -27,7 +28,7 @@ const SMALL_BYTES_MAX: u64 = 16 << 10;
 /// Appends log bytes to existing segment files, with one file open at a time.
 ///
 /// A write covers whole blocks. It repeats the log bytes that precede it in its first block and pads its last block
-/// with zeros, so the files must hold only zeros after the log's end.
+/// with zeros and [sentinels](sentinel), so the files must hold only those after the log's end.
 pub(crate) struct SegmentWriter {
     layout: Layout,
     open: Option<OpenSegment>,
@@ -47,7 +48,7 @@ struct OpenSegment {
     written: Lsn,
 }
 
-/// One write: the blocks `start..padded`, with new log bytes up to `end` and zeros after it.
+/// One write: the blocks `start..padded`, with new log bytes up to `end` and padding after it.
 #[derive(PartialEq, Eq, Debug)]
 struct Blocks {
     start: Lsn,
@@ -60,9 +61,12 @@ impl Blocks {
     fn plan(at: Lsn, end: Lsn, written: Lsn, limit: Lsn) -> Blocks {
         let start = Lsn::new(at.get() - at.get() % ALIGN);
         let is_small = end.since(at) <= SMALL_BYTES_MAX;
-        let end = end.min(limit).min(start.advance(BUFFER_BYTES as u64));
-        let zeros = if is_small && written < end { ZEROS_BYTES } else { 0 };
-        let padded = Lsn::new((end.get() + zeros).next_multiple_of(ALIGN)).min(limit);
+        let full = start.advance(BUFFER_BYTES as u64);
+        // The last write needs room for the sentinel at the log's end, even if that takes another block.
+        let end = if end == full { start.advance(BUFFER_BYTES as u64 - ALIGN) } else { end };
+        let end = end.min(limit).min(full);
+        let padding = if is_small && written < end { ZEROS_BYTES } else { WORD_BYTES as u64 };
+        let padded = Lsn::new((end.get() + padding).next_multiple_of(ALIGN)).min(limit).min(full);
         Blocks { start, end, padded }
     }
 }
@@ -105,7 +109,7 @@ impl SegmentWriter {
             let words = self.buffer.words(words_until(blocks.padded));
             words[..old].copy_from_slice(&open.partial);
             fill(at, &mut words[old..new]);
-            words[new..].fill(0);
+            sentinel::pad(blocks.end, &mut words[new..]);
 
             let bytes: &[u8] = bytemuck::cast_slice(words);
             let written = open.file.write_at(bytes, self.layout.offset(blocks.start));

@@ -11,6 +11,7 @@ mod support;
 mod checkpoint;
 mod compat;
 mod corruption;
+mod doubt;
 mod health;
 mod in_place;
 mod ranges;

@@ -29,7 +29,8 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
     let mut problems = Vec::new();
     if reports().next().is_some() && rws().next().is_none() {
         problems.push(Problem { kind: NoRw, address: None, detail: "no reachable node is the RW".into() });
-        problems.extend(missing_quorum(&Vec::from_iter(reports())));
+        let reports = Vec::from_iter(reports());
+        problems.extend(missing_quorum(&reports).or_else(|| doubtful_quorum(&reports)));
     }
     for (address, report) in nodes {
         let mut found = Findings { address, problems: &mut problems };
@@ -58,9 +59,8 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
 fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
     let latest = reports.iter().max_by_key(|report| report.members.version())?;
     let needed = latest.failover.as_ref()?.promotion_quorum?;
-    let responds =
-        |member: &&Member| reports.iter().any(|report| report.node == member.node && report.keeps_log);
-    let (present, absent): (Vec<_>, Vec<_>) = latest.members.nodes.iter().partition(responds);
+    let (present, absent): (Vec<_>, Vec<_>) =
+        latest.members.nodes.iter().partition(|member| can_promise(member, reports));
     (present.len() < needed).then(|| {
         let detail = format!(
             "a promotion needs {needed} members, and reaches {}; if the others are gone for good, run \
@@ -70,6 +70,34 @@ fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
         );
         Problem { kind: FailoverImpossible, address: None, detail }
     })
+}
+
+/// F17. Without an RW: what is at risk if a log is in doubt while members are absent, and what an operator can do.
+fn doubtful_quorum(reports: &[&NodeReport]) -> Option<Problem> {
+    let latest = reports.iter().max_by_key(|report| report.members.version())?;
+    let logs = || reports.iter().filter_map(|report| Some((report, report.failover.as_ref()?)));
+    let (doubter, _) = logs().find(|(_, log)| log.doubt.is_some())?;
+    let absent = latest.members.nodes.iter().filter(|member| !can_promise(member, reports));
+    let absent = Vec::from_iter(absent.map(|member| format!("{} at {}", member.name, member.address)));
+    let ends = logs().filter_map(|(_, log)| log.epochs.last());
+    let (epoch, lsn) = ends.map(|end| (end.epoch, end.lsn)).max().unwrap_or_default();
+    (!absent.is_empty()).then(|| {
+        let detail = format!(
+            "any write that was acknowledged after LSN {lsn} of epoch {epoch} may now exist only on {}, because the log of \
+             {} is in doubt; to lose nothing, start the absent members; to give up those writes, run \
+             `headwater promote --force`",
+            absent.join(" or "),
+            doubter.name
+        );
+        Problem { kind: LogInDoubt, address: None, detail }
+    })
+}
+
+fn can_promise(member: &Member, reports: &[&NodeReport]) -> bool {
+    let has_log = |report: &NodeReport| {
+        report.keeps_log || report.failover.as_ref().is_some_and(|log| log.is_non_voter)
+    };
+    reports.iter().any(|report| report.node == member.node && has_log(report))
 }
 
 fn forget_commands<'a>(addresses: impl Iterator<Item = &'a String>) -> String {

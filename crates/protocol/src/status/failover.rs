@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::annotations::Annotations;
+use crate::internal::Absence;
 use crate::{CommitMode, Epoch, EpochStart, History, Lsn};
 
 /// How many of a log's latest epochs a status lists.
@@ -26,6 +27,18 @@ pub struct FailoverStatus {
     /// This RO's log was torn, corrupt or missing at its end, so it may lack records that it acknowledged in this epoch or
     /// an earlier one. It is [`Epoch::MAX`] if the data directory is a copy, and `None` once it has caught up with an RW.
     pub doubt: Option<Epoch>,
+    /// If the files show that: no record that it may lack in that epoch ends after this LSN.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt_limit: Option<Lsn>,
+    /// On an RO that has been an RW: the members that had stopped confirming its writes.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub absence: Option<Absence>,
+    /// This RO has a log and `voter` off. It takes part in promotions for as long as it is a member.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_non_voter: bool,
     /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
     pub recovered_ms_ago: Option<u64>,
     /// Where the log's latest epochs end, oldest first.

@@ -30,13 +30,16 @@ fn numbered(from: Lsn, out: &mut [u64]) {
     out.iter_mut().zip(1..).for_each(|(word, count)| *word = from.get() + count * 8);
 }
 
-/// Reads through the page cache, like a shipper, and expects the log up to `end` and zeros after it.
+/// Reads through the page cache, like a shipper, and expects the log up to `end` and padding after it.
 fn expect_log(layout: &Layout, from: Lsn, end: Lsn, until: Lsn) {
     let mut found = vec![7; until.since(from) as usize / 8];
-    let mut expected = vec![0; found.len()];
+    let mut expected = vec![0; end.since(from) as usize / 8];
     layout.read(from, &mut found).unwrap();
-    numbered(from, &mut expected[..end.since(from) as usize / 8]);
-    assert!(found == expected, "the files differ from the log that ends at {end}");
+    numbered(from, &mut expected);
+    let (log, padding) = found.split_at(expected.len());
+    assert!(log == expected, "the files differ from the log that ends at {end}");
+    assert!(sentinel::is_all_padding(padding, end), "the files have data after {end}");
+    assert_eq!(padding[0], sentinel::at(end));
 }
 
 #[test]
@@ -88,6 +91,20 @@ fn only_a_small_write_into_unwritten_blocks_adds_zeros_and_never_past_its_file()
     assert_eq!(padded(8, 108, ALIGN, SEGMENT_BYTES), ALIGN);
     assert_eq!(padded(0, SMALL_BYTES_MAX + 8, 0, SEGMENT_BYTES), SMALL_BYTES_MAX + ALIGN);
     assert_eq!(padded(8, 108, 8, 16 * ALIGN), 16 * ALIGN);
+}
+
+#[test]
+fn a_write_that_ends_at_a_block_boundary_has_room_for_its_sentinel() {
+    let dir = tempfile::tempdir().unwrap();
+    let layout = segments(&dir, 1);
+    let mut writer = SegmentWriter::new(layout.clone());
+    let mut at = Lsn::ZERO;
+    for bytes in [8 * ALIGN, BUFFER_BYTES as u64] {
+        let end = at.advance(bytes);
+        writer.write_with(at, end, numbered).unwrap();
+        expect_log(&layout, at, end, end.advance(ALIGN));
+        at = end;
+    }
 }
 
 #[test]
