@@ -49,6 +49,7 @@ use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_replica::{Held, SeedAddresses};
 use headwater_storage::Access;
+use headwater_wal::internal::absence;
 use headwater_wal::{AnyRecord, LogState, OpenError};
 use thiserror::Error;
 use uuid::Uuid;
@@ -142,6 +143,7 @@ pub fn run(
     // A log that has reached a later epoch is no longer in doubt.
     let doubt = durable.as_ref().map(|durable| durable.dir.doubt()).transpose()?.flatten();
     *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
+    state.absence = durable.as_ref().map(|durable| absence(&durable.dir)).transpose()?.flatten();
     if let Some(identity) = &identity {
         state.recent.attach(state.dir.as_deref(), identity, None, initial.applied);
     }

@@ -13,12 +13,14 @@ use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer};
 use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
+use headwater_protocol::internal::Absence;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_storage::Storage;
+use headwater_wal::internal::doubt_limit;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received, RecentLog};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -39,7 +41,7 @@ pub(crate) struct State {
     pub(crate) dir: Option<Arc<DataDir>>,
     pub(crate) storage: Storage,
     pub(crate) recent: Arc<RecentLog>,
-    /// F20. Other nodes, of any version, treat a non-voter as an RO without a log.
+    /// F20. Earlier versions treat a non-voter as an RO without a log.
     pub(crate) is_voter: bool,
     pub(crate) commit_setting: Option<CommitMode>,
     pub(crate) control: Control,
@@ -49,6 +51,8 @@ pub(crate) struct State {
     pub(crate) attach_failing: AtomicBool,
     /// The latest epoch whose records the log may have lost (F17).
     pub(crate) doubt: Mutex<Option<Epoch>>,
+    /// The members that this node recorded as absent when it was last an RW (F17).
+    pub(crate) absence: Option<Absence>,
     pub(crate) seeds: Mutex<SeedAddresses>,
     /// Those of the stored member list.
     pub(crate) annotations: Mutex<Annotations>,
@@ -110,6 +114,7 @@ impl State {
             rollback_detected: AtomicBool::new(false),
             attach_failing: AtomicBool::new(false),
             doubt: Mutex::new(None),
+            absence: None,
             seeds: Mutex::new(seeds),
             annotations: Mutex::default(),
             members_write: Mutex::new(()),
@@ -257,6 +262,9 @@ impl State {
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
         status.attach_failing = self.attach_failing.load(Ordering::Relaxed);
         status.doubt = doubt;
+        status.doubt_limit = doubt.and(self.dir.as_deref()).and_then(doubt_limit);
+        status.absence = self.absence.clone().filter(|absence| absence.epoch >= self.control.epoch());
+        status.is_non_voter = !self.is_voter && self.dir.is_some();
         status.annotations = self.annotations.lock().clone();
         status.commit_setting = self.commit_setting;
         let members = self.seeds.lock().members().clone();

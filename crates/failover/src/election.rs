@@ -17,6 +17,8 @@ use uuid::Uuid;
 #[allow(deprecated)]
 pub use crate::compat::{may_evict, promoted_may_evict};
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
+use crate::quorum::Quorum;
+use crate::view::is_leaving;
 use crate::{NodeRole, NodeView};
 pub use handover::{Departure, Handover, NoHandover};
 pub use preemption::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
@@ -179,10 +181,13 @@ impl Elector {
         let can_start = |node: &&NodeView| {
             reaches_etcd(node, published) && !node.has_new_id() && !self.tried.contains(&node.address)
         };
-        let is_rival =
-            |node: &&NodeView| node.role == NodeRole::Ro && node.keeps_log && node.address != own.address;
-        let (fit, unfit): (Vec<_>, Vec<_>) =
-            nodes.iter().filter(is_rival).partition(|node| can_start(node) && !node.has_bad_disk());
+        let members = Quorum::of(nodes.iter()).members;
+        let is_rival = |node: &&NodeView| {
+            let can_promise = node.keeps_log || is_leaving(node, &members);
+            node.role == NodeRole::Ro && can_promise && node.address != own.address
+        };
+        let is_fit = |node: &&NodeView| node.keeps_log && can_start(node) && !node.has_bad_disk();
+        let (fit, unfit): (Vec<_>, Vec<_>) = nodes.iter().filter(is_rival).partition(is_fit);
         let request_for = |better: Option<&NodeView>| {
             let mut request =
                 Request::new(Mode::Election, Some(better.unwrap_or(own).address.clone()), Epoch::NONE);
@@ -207,7 +212,7 @@ impl Elector {
                 | Refusal::CopiedMemberList(_)
                 | Refusal::Lost(_)),
             ) => return Err(refusal),
-            // A node that cannot be skipped is better than no RW, even with a bad disk.
+            // A node that cannot be skipped is better than no RW, even with a bad disk or with `voter` off.
             Err(Refusal::Behind { .. }) => {
                 if let Some(needed) = best_ahead_of(own, unfit.iter().copied().filter(can_start)) {
                     request = request_for(Some(needed));

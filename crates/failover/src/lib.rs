@@ -15,9 +15,11 @@
 //! | [`election`] | When a node competes for the etcd leader key, or gives it up. | F13 to F16 |
 //! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
 //! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
+//! | `absence` | Which detached members an RW records as absent. | F17 |
 //! | `addresses` | Which stored addresses a moved or copied node may use. | F24 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
+mod absence;
 mod addresses;
 pub mod commit_mode;
 mod compat;
@@ -38,5 +40,7 @@ pub use view::{NodeRole, NodeView};
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+    pub use crate::view::is_leaving;
 }

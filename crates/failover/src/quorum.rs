@@ -105,7 +105,14 @@ impl Quorum {
     }
 
     /// The members that are not among `nodes`. Copies of one member count once.
+    ///
+    /// F3. If every member's id is among them, none is missing, whatever their names and addresses. That is how a
+    /// cluster moves. One copy among them decides nothing, because the other members are a quorum without it.
     pub fn missing<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Vec<&Member> {
+        let has_id = |member: &Member| nodes.clone().any(|node| node.id == member.node);
+        if self.size() < self.members.nodes.len() && self.members.nodes.iter().all(has_id) {
+            return Vec::new();
+        }
         self.members.nodes.iter().filter(|member| !nodes.clone().any(|node| node.is_member(member))).collect()
     }
 

@@ -158,6 +158,11 @@ impl NodeView {
         self.id == member.node && (self.name == member.name || self.is_at(&member.address))
     }
 
+    /// Whether its own list has its id under another name and address. It has moved, or it is a copy (F3).
+    pub(crate) fn is_renamed(&self) -> bool {
+        self.members.nodes.iter().any(|member| member.node == self.id && !self.is_member(member))
+    }
+
     /// Whether it has a new id and has not joined with it yet (F3).
     pub(crate) fn has_new_id(&self) -> bool {
         !self.members.nodes.is_empty() && self.members.nodes.iter().all(|member| member.node != self.id)
@@ -205,6 +210,11 @@ impl NodeView {
         self.log.as_ref().and_then(|log| log.doubt).is_some_and(|doubt| doubt >= epoch)
     }
 
+    /// F17. Whether a log that ends at `end` has every record that this node may have lost.
+    pub(crate) fn is_doubt_covered_by(&self, end: (Epoch, Lsn)) -> bool {
+        self.log.as_ref().and_then(|log| log.doubt.zip(log.doubt_limit)).is_some_and(|limit| limit <= end)
+    }
+
     /// The end of its log, if it reports that.
     pub(crate) fn end(&self) -> Option<LogPosition> {
         self.log.as_ref()?.epochs.last().copied()
@@ -237,4 +247,10 @@ impl NodeView {
     pub(crate) fn is_rolled_back(&self, witness: &NodeView) -> bool {
         self.owes_commits_to(witness) && self.lacks_commits_of(witness)
     }
+}
+
+/// F20. Whether `node` has `voter` off, but is still among `members`. Commits may have depended on it, so it promises.
+pub fn is_leaving(node: &NodeView, members: &Members) -> bool {
+    node.log.as_ref().is_some_and(|log| log.is_non_voter)
+        && members.nodes.iter().any(|member| member.node == node.id)
 }

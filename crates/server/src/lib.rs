@@ -15,6 +15,7 @@ mod data_dir_watch;
 mod endpoints;
 mod error;
 mod last_reason;
+mod leave;
 mod memory;
 mod peers;
 mod resume;
@@ -250,6 +251,9 @@ impl Node {
                     };
                     (lease, options.quiet_since) = (Some(held), lease_wait_start(options.quiet_since, since));
                 }
+                if !self.config.ro.is_voter() {
+                    self.host.control().spawn(leave::hand_over(Peers::of(&self.host)));
+                }
                 let (ended, change) = headwater_rw_node::run_epoch(
                     &self.host,
                     server,
@@ -293,7 +297,6 @@ impl Node {
         let (host, role) = (&self.host, Stop::default());
         match &self.coordination {
             Some(coordination) => drop(host.control().spawn(coordination.clone().stand_by(role.clone()))),
-            None if !self.config.ro.is_voter() => {}
             None => {
                 host.control().spawn(resume::resume(Peers::of(host), role.clone()));
                 let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
@@ -392,7 +395,7 @@ impl Node {
         // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
         // commit mode keeps the leader key instead.
         let keeps_key = |etcd: &Arc<Coordination>| requested.is_some() && etcd.leader_lease().is_some();
-        let may_resume = self.config.ro.is_voter() && self.coordination.as_ref().is_none_or(keeps_key);
+        let may_resume = self.coordination.as_ref().is_none_or(keeps_key);
         if may_resume && startup::resumes(&self.host, dir, &recovered, options.quiet_since)? {
             recovered.fits(self.config.rw.ring_bytes())?;
             if recovered.end.lsn < whole {

@@ -50,7 +50,7 @@ async fn promote_most_recent(peers: &Peers) -> Option<Epoch> {
 async fn switch_back(peers: &Peers, epoch: Epoch) {
     loop {
         let own = next_view(peers).await;
-        if own.role != NodeRole::Ro || own.epoch.max(own.promised) > epoch {
+        if own.role != NodeRole::Ro || !own.keeps_log || own.epoch.max(own.promised) > epoch {
             return;
         }
         if own.epoch == epoch && own.is_leased() && own.log.is_some_and(|log| log.doubt.is_none()) {

@@ -8,7 +8,7 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::replication::Members;
 use headwater_protocol::{EpochStart, Error, Lsn};
-use headwater_wal::FileError;
+use headwater_wal::{DataDir, FileError};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -165,7 +165,11 @@ impl State {
     /// Makes this node the candidate. It stays an RO until the previous epoch's leases have expired (E3), so that
     /// a competing promotion finds it (F5).
     fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
-        if !self.is_voter {
+        // F20. A non-voter that is still a member may have the only complete log.
+        let is_listed = |dir: &Arc<DataDir>| {
+            self.seeds.lock().members().nodes.iter().any(|member| member.node == dir.node())
+        };
+        if !self.is_voter && !self.dir.as_ref().is_some_and(is_listed) {
             return Err(refused("this node keeps no log on disk or has `voter` off, and cannot be the RW"));
         }
         // Hold the lock throughout, so that the history, which determines the lease wait, cannot change.

@@ -8,6 +8,8 @@
 //!
 //! Each member's log format is stored and distributed with the list, so it is known while the member is down.
 
+mod absence;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -46,6 +48,8 @@ pub(crate) struct Members {
     changing: Mutex<()>,
     /// Wakes the reconciler when a member may lack the latest revision.
     needs_distribution: Notify,
+    /// Wakes the reconciler when an absent member has attached.
+    pub(crate) returned: Notify,
 }
 
 struct Inner {
@@ -57,6 +61,8 @@ struct Inner {
     nodes_revision: u64,
     /// The highest revision that each member is known to have persisted in this epoch.
     known: HashMap<Uuid, u64>,
+    /// The members that a stored absence of this epoch may name.
+    absent: Vec<Uuid>,
 }
 
 impl Inner {
@@ -105,16 +111,27 @@ impl Members {
         let author = author.filter(|_| is_same_mode && nodes.iter().any(|member| member.node == own.node));
         enroll(&mut nodes, own);
         let epoch = history.epoch();
+        // An RW whose log was rolled back can repeat an epoch.
+        let absence = headwater_wal::internal::absence(&dir)?.filter(|absence| absence.epoch == epoch);
         let inner = Inner {
             list: List { epoch, ..List::default() },
             formats,
             annotations,
             nodes_revision: 0,
             known: HashMap::new(),
+            absent: absence.map(|absence| absence.nodes).unwrap_or_default(),
         };
-        let (inner, changing, needs_distribution) = (Mutex::new(inner), Mutex::default(), Notify::new());
-        let members =
-            Members { dir, replicas, gate, needed, recovered: None, inner, changing, needs_distribution };
+        let members = Members {
+            dir,
+            replicas,
+            gate,
+            needed,
+            recovered: None,
+            inner: Mutex::new(inner),
+            changing: Mutex::default(),
+            needs_distribution: Notify::new(),
+            returned: Notify::new(),
+        };
         members.change(Some((members.dir.node(), NEWEST)), |_, list| {
             *list = nodes;
             true
@@ -192,6 +209,9 @@ impl Members {
             if *known < inner.list.revision {
                 self.needs_distribution.notify_one();
             }
+            if inner.absent.contains(&node) {
+                self.returned.notify_one();
+            }
             if !all_may_count(&inner) {
                 return false;
             }
@@ -249,6 +269,9 @@ impl Members {
             return "not a member: it keeps no log, or has `voter` off".into();
         }
         let inner = self.inner.lock();
+        if inner.absent.contains(&node) {
+            return "the RW must first record that it has returned".into();
+        }
         if counted(&inner.list, self.dir.node()).any(|counted| counted == node) {
             return String::new();
         }
@@ -323,8 +346,8 @@ impl Members {
         if (&inner.list.nodes, &inner.formats) != (&list.nodes, &formats) {
             inner.nodes_revision = list.revision;
         }
-        self.replicas.set_counted(counted(&list, self.dir.node()).collect());
         (inner.list, inner.formats, inner.annotations) = (list, formats, annotations);
+        self.publish_counted(&inner);
         self.needs_distribution.notify_one();
         Ok(())
     }

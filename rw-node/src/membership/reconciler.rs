@@ -33,6 +33,7 @@ pub(crate) async fn run(rw: Arc<Rw>, stop: Stop) {
     tokio::select! {
         () = distribute_member_list(&rw) => {}
         () = reconcile_detached_members(&rw) => {}
+        () = record_absences(&rw) => {}
         () = stop.stopped() => {}
     }
 }
@@ -75,6 +76,29 @@ async fn acknowledge(rw: Arc<Rw>, node: Uuid, revision: u64) {
     // It may write to the disk.
     if let Err(error) = tokio::task::spawn_blocking(note).await {
         warn!(target: LOG_TARGET, %error, "cannot record a member list acknowledgement; retrying");
+    }
+}
+
+/// F17. Records a member as absent once two checks in a row have found it detached, and its return at once.
+async fn record_absences(rw: &Arc<Rw>) {
+    let members = &rw.attacher.members;
+    let mut every = ticker();
+    let mut detached_before = Vec::new();
+    loop {
+        let long_detached = tokio::select! {
+            _ = every.tick() => std::mem::replace(&mut detached_before, members.detached()),
+            () = members.returned.notified() => Vec::new(),
+        };
+        let rw = rw.clone();
+        let update = move || match rw.attacher.members.update_absence(&long_detached, || rw.wal.appended()) {
+            Ok(true) => rw.committer.advance_if_awaited(),
+            Ok(false) => {}
+            Err(error) => {
+                warn!(target: LOG_TARGET, %error, "cannot record which members are absent; retrying")
+            }
+        };
+        // It may write to the disk. It fails only if the process is ending.
+        drop(tokio::task::spawn_blocking(update).await);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headwater_protocol::annotations::Annotations;
+use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, LastRecord};
@@ -59,6 +60,11 @@ impl Attempt {
             return Err(Refusal::Lost(winner.name.clone()));
         }
         let target = request.target.as_ref().map(|target| survey.resolve(target).cloned()).transpose()?;
+        // F20. Only the nodes themselves pick a non-voter, as a last resort.
+        let is_automatic = matches!(request.mode, Mode::Election | Mode::Recovery);
+        if let Some(non_voter) = target.as_ref().filter(|target| !target.keeps_log && !is_automatic) {
+            return Err(Refusal::NoSuchNode(non_voter.name.clone()));
+        }
         if survey.ros().all(|ro| ro.cluster_id.is_none()) {
             return Err(Refusal::NoCandidate);
         }
@@ -138,11 +144,19 @@ impl Attempt {
         let mut suspects = Vec::new();
         if self.survey.has_open_promise() {
             // Any member may be the earlier attempt's candidate.
-            suspects.extend(quorum.members.nodes.into_iter().map(|member| member.address));
+            suspects.extend(quorum.members.nodes.iter().map(|member| member.address.clone()));
         }
         match &self.previous {
             Previous::Absent(address) => suspects.extend(address.clone()),
-            Previous::Former(rw) => suspects.push(rw.address.clone()),
+            Previous::Former(rw) => {
+                suspects.push(rw.address.clone());
+                // A renamed node may be a copy, whose original serves where the other members know it.
+                let entries = self.survey.nodes.iter().flat_map(|node| &node.members.nodes);
+                let original = entries
+                    .filter(|member| member.node == rw.id && rw.is_renamed())
+                    .find(|member| !is_unknown_address(&member.address) && !rw.is_at(&member.address));
+                suspects.extend(original.map(|member| member.address.clone()));
+            }
             Previous::Serving(rw) | Previous::SteppedDown(rw, _) => suspects.retain(|at| !rw.is_at(at)),
         }
         suspects.retain(|address| !promised.clone().any(|node| node.is_at(address)));
@@ -232,7 +246,7 @@ impl Attempt {
         };
         let is_outdated = self.etcd.map_or(Ok(false), |etcd| etcd.check(candidate, &quorum, promises))?;
         let is_sound = has_all_commits && !is_waived && !is_outdated;
-        let rw_is_in_doubt = matches!(&self.previous, Previous::Former(rw) if rw.is_in_doubt(rw.epoch));
+        let rw_is_in_doubt = matches!(&self.previous, Previous::Former(rw) if may_lack_own_records(rw));
         let lossless = lossless && is_sound && !rw_is_in_doubt;
         let is_complete = |etcd: Evidence| {
             etcd.proves_complete(candidate, self.has_whole_log(candidate, promises) && !rw_is_in_doubt)
@@ -333,7 +347,7 @@ impl Attempt {
 
     /// F17. With `local`, no other node need have what the previous RW has lost, so waiting for them gains nothing.
     fn doubts_own_log(&self, rw: &NodeView) -> bool {
-        rw.is_in_doubt(rw.epoch) && self.surveyed_quorum().fences()
+        may_lack_own_records(rw) && self.surveyed_quorum().fences()
     }
 
     /// Whether the attempt succeeds if every node that responded cooperates.
@@ -432,4 +446,9 @@ impl Attempt {
         let missing = missing.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
         Err(Refusal::NoQuorum { promised, needed, members, commit: quorum.commit, missing })
     }
+}
+
+/// F3, F17. Whether the last RW, which responds as an RO, may lack records that it has flushed.
+fn may_lack_own_records(rw: &NodeView) -> bool {
+    rw.is_in_doubt(rw.epoch) || rw.is_renamed()
 }

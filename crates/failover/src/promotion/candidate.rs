@@ -10,11 +10,12 @@ pub(super) fn pick<'a>(
     target: Option<&NodeView>,
     mode: Mode,
 ) -> Result<(&'a Promise, bool), Refusal> {
-    // A rolled-back log can end in a later epoch, so trust comes first. On a tie the role moves to another node,
-    // unless the last RW is taking it back.
+    // A rolled-back log can end in a later epoch, so trust comes first. On a tie the role goes to a voter, and
+    // moves to another node unless the last RW is taking it back.
     let rank = |promise: &Promise| (survey.trusts(&promise.node), promise.position());
     let wins_tie = |promise: &Promise| promise.node.was_last_rw() == (mode == Mode::Resume);
-    let best = promises.iter().max_by_key(|promise| (rank(promise), wins_tie(promise)));
+    let best =
+        promises.iter().max_by_key(|promise| (rank(promise), promise.node.keeps_log, wins_tie(promise)));
     let best = best.ok_or(Refusal::NoCandidate)?;
     let candidate = match target {
         Some(target) => {

@@ -6,12 +6,15 @@ use headwater_protocol::replication::Member;
 use super::Refusal;
 use crate::addresses::locate_members;
 use crate::quorum::Quorum;
+use crate::view::is_leaving;
 use crate::{NodeRole, NodeView};
 
 /// The nodes of one cluster that responded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Survey {
     pub(super) nodes: Vec<NodeView>,
+    /// F20. The addresses of the non-voters that take part. An RW that serves needs none, and soon removes them.
+    leaving: Vec<String>,
 }
 
 /// Evidence of another attempt (F5).
@@ -32,7 +35,13 @@ impl Survey {
     /// A survey of these responses.
     pub fn new(mut nodes: Vec<NodeView>) -> Survey {
         locate_members(&mut nodes);
-        Survey { nodes }
+        let members = Quorum::of(nodes.iter()).members;
+        let mut survey = Survey { nodes, leaving: Vec::new() };
+        if survey.rw().is_none() {
+            let leaving = survey.nodes.iter().filter(|node| is_leaving(node, &members));
+            survey.leaving = leaving.map(|node| node.address.clone()).collect();
+        }
+        survey
     }
 
     /// The latest epoch that is known to have started.
@@ -76,8 +85,14 @@ impl Survey {
 
     /// The last RW, if it responds as an RO with its log intact.
     pub(super) fn former_rw(&self) -> Option<&NodeView> {
+        let is_complete = || Quorum::of(self.nodes.iter()).missing(self.nodes.iter()).is_empty();
         let is_listed = |ro: &NodeView| ro.members.nodes.iter().any(|member| ro.is_member(member));
-        self.ros().find(|ro| ro.was_last_rw() && ro.epoch == self.epoch() && is_listed(ro) && self.trusts(ro))
+        let last_rws =
+            self.ros().filter(|ro| ro.was_last_rw() && ro.epoch == self.epoch() && self.trusts(ro));
+        last_rws
+            .clone()
+            .find(|ro| is_listed(ro))
+            .or_else(|| last_rws.filter(|_| self.rw().is_none()).find(|ro| ro.is_renamed() && is_complete()))
     }
 
     /// The address of the last RW, unless an RO responds there.
@@ -97,9 +112,10 @@ impl Survey {
         })
     }
 
-    /// The ROs that keep a log.
+    /// The ROs that can promise.
     pub(super) fn ros(&self) -> impl Iterator<Item = &NodeView> + Clone {
-        self.nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log)
+        let can_promise = |node: &NodeView| node.keeps_log || self.leaving.contains(&node.address);
+        self.nodes.iter().filter(move |node| node.role == NodeRole::Ro && can_promise(node))
     }
 
     /// F3. Whether the node can be expected to have what was acknowledged under its id.

@@ -3,9 +3,9 @@
 use headwater_failover::internal::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
 use headwater_failover::promotion::Mode;
 use headwater_failover::{NodeRole, NodeView};
-use headwater_protocol::Epoch;
 use headwater_protocol::internal::{is_unknown_address, unknown_address};
 use headwater_protocol::replication::Members;
+use headwater_protocol::{CommitMode, Epoch};
 
 use crate::fixtures::*;
 
@@ -128,4 +128,45 @@ fn f24_a_local_rw_that_can_ask_no_member_is_isolated() {
     assert!(!is_isolated(&rw(1, 0), &[]));
     let promoted = changed(&rw(3, 0), |rw| rw.members.nodes[0].address = "far0".into());
     assert!(!is_isolated(&promoted, &[]));
+}
+
+/// The same for a copy of its directory under a new name.
+fn after_rename(node: &NodeView) -> NodeView {
+    changed(&after_move(node), |node| {
+        node.name += "-new";
+        log(node).doubt = Some(Epoch::MAX);
+    })
+}
+
+#[test]
+fn f3_renamed_members_are_a_quorum_if_all_members_promise() {
+    for (n, k) in sizes() {
+        for renamed in 1..1 << n {
+            let mut nodes = cluster(n, k);
+            for (index, node) in nodes.iter_mut().enumerate() {
+                *node = if renamed >> index & 1 == 1 { after_rename(node) } else { after_move(node) };
+                node.commit = Some(CommitMode::Flushed(k as u8));
+            }
+            let mode = if renamed & 1 == 1 { Mode::Resume } else { Mode::Failover };
+            for mode in [mode, Mode::Election] {
+                let choice = promote(mode, None, &nodes).unwrap();
+                assert!(choice.fenced && !choice.may_lose_writes, "{n} {k} {renamed:b} {mode:?}");
+            }
+        }
+        let nodes = Vec::from_iter(cluster(n, k).iter().map(after_rename));
+        let attempt = plan(Mode::Election, None, &nodes).unwrap();
+        assert!(attempt.choose(&promises(&nodes[1..])).is_err(), "{n} {k}: one has not promised");
+    }
+}
+
+#[test]
+fn f3_a_renamed_copy_of_the_rw_neither_fences_it_nor_has_its_whole_log() {
+    for k in [0, 1] {
+        let mut nodes = cluster(3, k);
+        nodes[0] = changed(&copy_of(&nodes[0]), |copy| copy.role = NodeRole::Ro);
+        let attempt = plan(Mode::Failover, None, &nodes).unwrap();
+        let suspects: &[&str] = if k == 0 { &["host0"] } else { &[] };
+        assert_eq!(attempt.must_be_down(nodes.iter()), suspects);
+        assert!(!attempt.choose(&promises(&nodes)).unwrap().lossless);
+    }
 }

@@ -5,6 +5,7 @@
 mod addresses;
 mod candidate;
 mod commit_mode;
+mod doubt;
 mod preemption;
 mod fixtures;
 mod follower;
@@ -13,6 +14,7 @@ mod log_summary;
 mod losses;
 mod membership;
 mod nomination;
+mod non_voters;
 mod one_winner;
 mod proof_cases;
 mod quorum;

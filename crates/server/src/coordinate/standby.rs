@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use headwater_client::{ControlPlane, PromotionError, run_promotion};
 use headwater_coordination::{Announcement, Holder, Holding, Leadership, Member, NotAcquired};
 use headwater_failover::election::{Action, Elector, Fault, Ineligible, RANK_DELAY};
+use headwater_failover::internal::is_leaving;
 use headwater_failover::promotion::Refusal;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
@@ -178,9 +179,14 @@ impl Standby<'_> {
             epoch: view.epoch,
             received: view.received,
         };
+        // F20. A non-voter takes part only until an RW can remove it.
+        let can_promise = view.keeps_log || (!view.attached && is_leaving(view, &view.members));
+        if !can_promise {
+            self.announcement = None;
+        }
         match self.announcement.as_ref().filter(|(id, _)| *id == view.id) {
             Some((_, announcement)) if campaigns => announcement.set(member),
-            None if view.keeps_log => {
+            None if can_promise => {
                 self.announcement = Some((view.id, self.node.coordinator.announce(member)))
             }
             _ => {}

@@ -243,3 +243,40 @@ async fn f24_a_restarted_non_voter_learns_the_addresses_again() {
     move_with_aliases(reader.unset("rw"), &peers).await;
     reader.until("it has the RW's list", |status| status.members == members).await;
 }
+
+/// Stops a cluster with these flags and ROs, and starts copies of its directories under new names and addresses.
+async fn move_with_new_names(flags: &[(&'static str, &str)], ros: usize) {
+    let mut original = Cluster::start_of_equals(flags, &vec!["tcp"; ros]).await;
+    serving(&original).await;
+    append_everywhere(&original).await;
+    for node in nodes_mut(&mut original).collect::<Vec<_>>().into_iter().rev() {
+        node.terminate();
+        assert!(node.exited().await.success());
+    }
+    let mut moved = copy_cluster(&original, copy_all);
+    let peers = Vec::from_iter(moved.nodes().map(Node::address)).join(",");
+    for node in nodes_mut(&mut moved) {
+        let name = format!("{}-new", node.name());
+        for (flag, value) in flags {
+            node.set(flag, value);
+        }
+        node.set("name", name).set("peers", &peers).spawn();
+    }
+    let rw = serving(&moved).await;
+    assert_eq!(rw.members.nodes.len(), ros + 1);
+    assert!(rw.members.nodes.iter().all(|member| member.name.ends_with("-new")), "{rw:?}");
+    append(&moved.rw).await;
+    assert_entries(&moved, 10).await;
+    for node in moved.nodes() {
+        assert_eq!(node.report().await.write_losses, [], "{flags:?} {ros}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f3_a_cluster_of_any_size_moves_to_new_names_and_addresses_without_an_operator() {
+    for (commit, ros) in [("local", 0), ("local", 2), ("flushed 1", 1), ("flushed 1", 2), ("flushed 2", 3)] {
+        let etcd = Etcd::start().await;
+        let with_etcd = [("commit", commit), ("etcd", etcd.endpoint())];
+        tokio::join!(move_with_new_names(&with_etcd[..1], ros), move_with_new_names(&with_etcd, ros));
+    }
+}

@@ -1,14 +1,15 @@
 //! Nodes that restart with less than they had acknowledged or promised (F17).
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
-use headwater_protocol::Epoch;
 use headwater_protocol::order::{Order, Pledge};
-use headwater_protocol::status::{ProblemKind, Role};
+use headwater_protocol::status::{ProblemKind, Role, cluster_problems};
+use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::promotion::{assert_not_promoted, promote};
@@ -85,6 +86,14 @@ async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: impl Fn
     lagging.start().await;
     lagging.logged(&format!("{WAITING} {} at {}", intact.name(), intact.address())).await;
     assert!(is_in_doubt(damaged).await);
+    let reports =
+        [("a".into(), Ok::<_, String>(damaged.report().await)), ("b".into(), Ok(lagging.report().await))];
+    let problems = cluster_problems(&reports);
+    let risk =
+        problems.iter().find(|problem| problem.kind == ProblemKind::LogInDoubt && problem.address.is_none());
+    for part in ["after LSN", intact.address(), "start the absent members", "`headwater promote --force`"] {
+        assert!(risk.is_some_and(|risk| risk.detail.contains(part)), "{part}: {problems:?}");
+    }
     intact.start().await;
     assert_recovers(&cluster, FIRST, 60, BYTES).await;
     assert!(!cluster.nodes().any(is_quarantined));
@@ -336,17 +345,97 @@ async fn f3_a_node_with_a_corrupt_log_keeps_its_id_and_its_promise() {
     assert_recovers(&cluster, FIRST, 10, BYTES).await;
 }
 
-/// The zeroed block leaves no torn record behind.
-#[tokio::test(flavor = "multi_thread")]
-async fn f17_a_log_that_ends_at_a_block_boundary_is_in_doubt() {
-    let mut cluster = start("flushed 2", None).await;
-    let end = async |cluster: &Cluster| cluster.rw.status().await.positions.appended.unwrap().get();
-    let before = end(&cluster).await;
+async fn log_end(cluster: &Cluster) -> u64 {
+    cluster.rw.status().await.positions.appended.unwrap().get()
+}
+
+/// Writes the entries 10 and 11, so that the log ends at a block boundary.
+async fn write_up_to_a_block_boundary(cluster: &Cluster) {
+    let before = log_end(cluster).await;
     write(&cluster.rw, 10..11, BYTES).await;
-    let after = end(&cluster).await;
+    let after = log_end(cluster).await;
     let overhead = (after - before) as usize - BYTES;
     write(&cluster.rw, 11..12, 8192 - after as usize % 4096 - overhead).await;
-    assert_eq!(end(&cluster).await % 4096, 0);
+    assert_eq!(log_end(cluster).await % 4096, 0);
+}
+
+/// Leaves what a large torn write at the LSN `end` does: some of its bytes, and then only zeros.
+fn tear(node: &Node, end: u64) {
+    let segment = fs::File::options().write(true).open(files(node, "wal").remove(0)).unwrap();
+    let mut tail = vec![0; (segment.metadata().unwrap().len() - 4096 - end) as usize];
+    tail[..512].fill(0x5a);
+    segment.write_all_at(&tail, 4096 + end).unwrap();
+}
+
+/// Restarts only the RW and the first RO, which must then serve `count` entries.
+async fn assert_two_nodes_serve(cluster: &mut Cluster, count: u64) {
+    cluster.ros.truncate(1);
+    cluster.rw.start().await;
+    cluster.ros[0].start().await;
+    crate::automatic_failover::settled(&cluster.nodes().collect::<Vec<_>>(), FIRST).await;
+    for node in cluster.nodes() {
+        let head = node.client(PATIENCE).await.head(&super::shard(), Consistency::Strong).await.unwrap();
+        assert_eq!(head.entry.unwrap().seqno.get() + 1, count);
+        assert_eq!(node.report().await.write_losses, []);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_two_of_three_nodes_serve_from_intact_logs_that_end_at_a_block_boundary() {
+    let mut cluster = start("flushed 1", None).await;
+    write_up_to_a_block_boundary(&cluster).await;
+    crash(three(&mut cluster));
+    assert_two_nodes_serve(&mut cluster, 12).await;
+    assert!(cluster.nodes().all(|node| !node.log().contains("may have lost acknowledged records")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_two_of_three_nodes_serve_if_one_has_the_whole_doubtful_tail_of_the_other() {
+    let mut cluster = start("flushed 1", None).await;
+    crash(three(&mut cluster));
+    Damage::FlipBit.at_entry(&cluster.rw, 9);
+    assert_two_nodes_serve(&mut cluster, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_two_nodes_with_torn_logs_do_not_wait_for_a_member_that_was_away() {
+    let mut cluster = start("flushed 1", None).await;
+    cluster.ros[1].kill();
+    cluster.rw.logged("absent=1").await;
+    write(&cluster.rw, 10..20, BYTES).await;
+    let end = log_end(&cluster).await;
+    let [rw, ro, _] = three(&mut cluster);
+    crash([rw, ro]);
+    tear(rw, end);
+    tear(ro, end);
+    assert_two_nodes_serve(&mut cluster, 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_member_that_has_returned_confirms_writes_and_is_waited_for_again() {
+    let mut cluster = start("flushed 1", None).await;
+    let end = log_end(&cluster).await;
+    let [rw, lagging, returned] = three(&mut cluster);
+    returned.kill();
+    rw.logged("absent=1").await;
+    lagging.kill();
+    returned.start().await;
+    write(rw, 10..11, BYTES).await;
+    crash([rw, returned]);
+    tear(rw, end);
+    lagging.start().await;
+    rw.start().await;
+    rw.logged(&format!("{WAITING} {} at {}", returned.name(), returned.address())).await;
+    returned.start().await;
+    rw.until("it is the RW again", |status| status.role == Role::Rw).await;
+    assert_recovers(&cluster, FIRST, 11, BYTES).await;
+}
+
+/// The zeroed block leaves no torn record behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_log_that_ends_before_a_zeroed_block_is_in_doubt() {
+    let mut cluster = start("flushed 2", None).await;
+    write_up_to_a_block_boundary(&cluster).await;
     write(&cluster.rw, 12..13, BYTES).await;
     crash(three(&mut cluster));
     Damage::ZeroBlock.at_entry(&cluster.rw, 12);
@@ -376,7 +465,7 @@ async fn f17_a_power_loss_that_tears_every_log_needs_all_nodes_but_no_operator()
     let [rw, first, second] = three(&mut cluster);
     crash([rw, first, second]);
     for node in [&*rw, first, second] {
-        Damage::FlipBit.at(files(node, "wal").remove(0), 4096 + end + 512);
+        tear(node, end);
     }
     rw.start().await;
     first.start().await;

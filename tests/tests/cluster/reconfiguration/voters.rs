@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use headwater_protocol::status::ReadLeaseState;
+use headwater_protocol::status::{ReadLeaseState, Role};
 use headwater_protocol::{Consistency, ErrorKind};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
 
 use super::{fail, next_rw, problem, start, stop, succeed, until_all_count};
@@ -97,6 +97,58 @@ async fn f20_a_member_becomes_a_non_voter_and_back_by_restarting() {
     cluster.rw.set("voter", "off").spawn();
     assert_eq!(cluster.rw.exited().await.code(), Some(1));
     assert!(cluster.rw.log().contains("start ro-node instead"));
+}
+
+/// Stops five voters, of which only the RW and the first RO have the last write, and restarts `demoted` as non-voters.
+async fn restart_with_non_voters(etcd: Option<&Etcd>, demoted: [&str; 2]) {
+    let mut flags = vec![("commit", "flushed 1")];
+    flags.extend(etcd.map(|etcd| ("etcd", etcd.endpoint())));
+    let mut cluster = start(&flags, 4).await;
+    append(&cluster.client().await, "everywhere").await;
+    for ro in &mut cluster.ros[1..] {
+        stop(ro).await;
+    }
+    append(&cluster.rw.client(PATIENCE).await, "on two nodes").await;
+    stop(&mut cluster.rw).await;
+    stop(&mut cluster.ros[0]).await;
+    let rw_address = cluster.rw.address().to_owned();
+    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
+        if demoted.contains(&node.name()) {
+            node.run("ro-node").set("voter", "off").set("rw", &rw_address);
+        }
+        node.spawn();
+    }
+    eventually("a voter is the RW of three members", async || {
+        for node in cluster.nodes().filter(|node| !demoted.contains(&node.name())) {
+            let status = node.open(PATIENCE).await.ok()?.status(PATIENCE).await.ok()?;
+            if status.role == Role::Rw && status.members.nodes.len() == 3 && status.replicas.len() == 4 {
+                return Some(());
+            }
+        }
+        None
+    })
+    .await;
+    let rw = next_rw(cluster.nodes()).await;
+    let head = rw.client(PATIENCE).await.head(&shard("s"), Consistency::Strong).await.unwrap();
+    assert_eq!(head.entry.unwrap().data, "on two nodes");
+    append(&rw.client(PATIENCE).await, "after").await;
+    assert_eq!(problem(rw, "writes-lost").await, None);
+    until_tolerates(rw, 1, 1).await;
+    assert_equal(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f20_voters_that_restart_as_non_voters_complete_the_quorum() {
+    restart_with_non_voters(Some(&Etcd::start().await), ["ro2", "ro3"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f20_a_new_non_voter_with_the_only_complete_log_passes_it_to_a_voter() {
+    let etcd = Etcd::start().await;
+    tokio::join!(
+        restart_with_non_voters(Some(&etcd), ["rw", "ro0"]),
+        restart_with_non_voters(None, ["rw", "ro0"]),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("cluster.md", "Starting and stopping", &["restarts"]),
     ("cluster.md", "Promotion", &["restarts"]),
     ("cluster.md", "Membership", &["restarts"]),
+    ("cluster.md", "Addresses", &["restarts"]),
     ("etcd.md", "Automatic failover with etcd", &["etcd"]),
     ("etcd.md", "TLS and authentication", &["etcd"]),
     ("etcd.md", "Quota", &["etcd"]),
@@ -36,6 +37,7 @@ const TESTED: &[(&str, &str, &[&str])] = &[
 /// The commands of tested sections that their tests do not run.
 const NOT_RUN: &[(&str, &[&str])] = &[
     ("Restore a data directory", &["headwater wal dump --json"]),
+    ("Addresses", &["headwater forget", "headwater promote"]),
     ("Repair replication", &["headwater doctor", "headwater promote --force"]),
 ];
 
@@ -61,7 +63,7 @@ const DESCRIPTIONS: &[(&str, &[&str])] = &[
 /// Procedures that no test follows on the recommended configuration.
 const UNTESTED: &[(&str, &[&str])] = &[
     ("backup.md", &["Commit mode"]),
-    ("cluster.md", &["Addresses", "Disk"]),
+    ("cluster.md", &["Disk"]),
     ("deploy.md", &["Containers", "Kubernetes"]),
     ("etcd.md", &["Outages"]),
     ("rdma.md", &["Setup"]),

@@ -1,4 +1,4 @@
-//! Restarts, promotions and changes of membership: docs/operations/cluster.md.
+//! Restarts, promotions, moves and changes of membership: docs/operations/cluster.md.
 
 use super::section::Section;
 use super::site::{ALL, Site, WITHOUT_ETCD};
@@ -79,6 +79,26 @@ async fn change_the_members(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// Gives every node a new directory, address and name.
+async fn move_the_cluster(site: &mut Site) {
+    let section = Section::new("cluster.md", "Addresses");
+    site.stop_all().await;
+    let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:8600")).join(",");
+    for node in ALL {
+        let host = node + 1;
+        let data_dir = format!("moved/{host}");
+        site.copy_data(node, &data_dir).await;
+        site.nodes[node].set("data_dir", &data_dir).set("name", &format!("moved-{host}"));
+        site.nodes[node].set(section.code("listen"), &format!("10.0.0.{host}:8600"));
+        site.nodes[node].set(section.code("peers"), &peers);
+    }
+    site.start(&ALL).await;
+    site.update_addresses().await;
+    site.until_healthy().await;
+    assert!(site.run(section.code("headwater status")).await.contains("moved-1"));
+    site.assert_recovered().await;
+}
+
 #[tokio::test]
 async fn with_etcd() {
     let Some(mut site) = Site::open(&[]).await else { return };
@@ -86,6 +106,7 @@ async fn with_etcd() {
     stop_and_start_all(&mut site).await;
     switch_over(&mut site).await;
     change_the_members(&mut site).await;
+    move_the_cluster(&mut site).await;
 }
 
 #[tokio::test]
@@ -94,4 +115,5 @@ async fn without_etcd() {
     restart_one_at_a_time(&mut site).await;
     stop_and_start_all(&mut site).await;
     promote(&mut site).await;
+    move_the_cluster(&mut site).await;
 }

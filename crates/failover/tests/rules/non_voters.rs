@@ -1,0 +1,50 @@
+//! Members that have restarted with `voter` off, and have not been removed yet (F20).
+
+use headwater_failover::promotion::{Mode, Refusal};
+use headwater_failover::{NodeRole, NodeView};
+
+use crate::fixtures::*;
+
+/// Five stopped and restarted members, of which the last two have `voter` off.
+fn restarted() -> Vec<NodeView> {
+    let mut nodes = cluster(5, 1);
+    nodes[0].role = NodeRole::Ro;
+    for node in &mut nodes[3..] {
+        node.keeps_log = false;
+        log(node).is_non_voter = true;
+    }
+    nodes
+}
+
+fn winner(mode: Mode, target: Option<&str>, nodes: &[NodeView]) -> Result<String, Refusal> {
+    let choice = promote(mode, target, nodes)?;
+    assert!(!choice.may_lose_writes);
+    Ok(choice.candidate.node.name)
+}
+
+#[test]
+fn f20_a_non_voter_promises_while_it_is_a_member_and_wins_only_if_it_is_ahead() {
+    let mut nodes = restarted();
+    assert_eq!(winner(Mode::Failover, None, &nodes).unwrap(), "n2");
+    set_log(&mut nodes[3], 100, 200);
+    assert_eq!(winner(Mode::Failover, None, &nodes).unwrap(), "n3");
+    assert_eq!(winner(Mode::Election, Some("n3"), &nodes).unwrap(), "n3");
+    assert_eq!(winner(Mode::Failover, Some("n3"), &nodes), Err(Refusal::NoSuchNode("n3".into())));
+}
+
+#[test]
+fn f20_a_removed_non_voter_takes_no_part_although_its_own_list_names_it() {
+    let mut nodes = restarted();
+    set_log(&mut nodes[4], 100, 200);
+    nodes[1].members.nodes.pop();
+    nodes[1].members.revision += 1;
+    assert_eq!(winner(Mode::Failover, None, &nodes).unwrap(), "n2");
+}
+
+#[test]
+fn f20_a_switchover_never_picks_a_non_voter() {
+    let mut nodes = restarted();
+    nodes[0].role = NodeRole::Rw;
+    let attempt = plan(Mode::Switchover, None, &nodes).unwrap();
+    assert_eq!(Vec::from_iter(attempt.candidates().map(|node| &node.name)), ["n1", "n2"]);
+}
