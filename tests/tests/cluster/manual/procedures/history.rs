@@ -24,7 +24,8 @@ async fn corrupt_every_copy(site: &mut Site) {
 async fn a_node_fetches_a_replacement(site: &mut Site) {
     let [_, ro, _] = site.voters().await;
     site.stop(ro).await;
-    corrupt(site, &site.nodes[ro].data_dir().to_owned()).await;
+    let dir = site.nodes[ro].data_dir().to_owned();
+    corrupt(site, &dir).await;
     site.start(&[ro]).await;
     site.until_logged("history file repaired").await;
     site.assert_recovered().await;
