@@ -86,6 +86,8 @@ async fn one_copy_starts_alone(site: &mut Site, data: Data) {
 
 async fn acknowledge_the_loss(site: &mut Site) {
     let section = Section::new("runbooks.md", "Repair replication");
+    // A node that returns with lost writes reports the loss again.
+    site.until("every RO is attached", |status| (status.rw()?.replicas.len() == 3).then_some(())).await;
     site.until_problem(section.code("writes-lost")).await;
     site.run(section.code("headwater acknowledge-loss")).await;
 }
