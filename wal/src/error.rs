@@ -10,7 +10,7 @@ use thiserror::Error;
 /// Why the bytes at a position are not a valid record or segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Flaw {
-    /// Nothing but zeros.
+    /// Nothing but padding.
     #[error("no record: only zeros")]
     Zeros,
     /// A kind of record that this version does not know.

@@ -255,7 +255,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Durably creates a segment with `records` followed by zeros. An error leaves no file, unless only the final flush
+    /// Durably creates a segment with `records` followed by padding. An error leaves no file, unless only the final flush
     /// of the directory failed.
     pub(crate) fn create(&self, header: &SegmentHeader, records: &[u64]) -> Result<(), FileError> {
         self.create_with(header, records, |temp| allocate(temp, self.file_bytes()))

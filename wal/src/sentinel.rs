@@ -1,4 +1,4 @@
-//! Sentinels: words that show how far the log has never been flushed (F17).
+//! Sentinels: words that show where the flushed log ends at the latest (F17).
 //!
 //! Zeros after the last valid record prove nothing, because damage can zero flushed records. So each write puts a sentinel
 //! after its last record, and one at the start of each block of its padding. Later records overwrite them.

@@ -16,9 +16,9 @@ use uuid::Uuid;
 
 #[allow(deprecated)]
 pub use crate::compat::{may_evict, promoted_may_evict};
+use crate::leaving::is_leaving;
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::quorum::Quorum;
-use crate::view::is_leaving;
 use crate::{NodeRole, NodeView};
 pub use handover::{Departure, Handover, NoHandover};
 pub use preemption::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};

@@ -16,6 +16,7 @@
 //! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
 //! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
 //! | `absence` | Which detached members an RW records as absent. | F17 |
+//! | `leaving` | What a member does that has restarted with `voter` off. | F20 |
 //! | `addresses` | Which stored addresses a moved or copied node may use. | F24 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
@@ -27,6 +28,7 @@ pub mod election;
 pub mod floor;
 pub mod leader_lease;
 pub mod follower;
+mod leaving;
 pub mod membership;
 pub mod promise;
 pub mod promotion;
@@ -42,5 +44,5 @@ pub use view::{NodeRole, NodeView};
 pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
-    pub use crate::view::is_leaving;
+    pub use crate::leaving::{can_hand_over, is_leaving, needs_successor};
 }

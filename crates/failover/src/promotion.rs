@@ -47,7 +47,8 @@ pub enum Mode {
     Election,
     /// The target stepped down for an attempt that was never completed, and takes its role back (F7).
     Recovery,
-    /// No RW serves, and the last one doubts the end of its log (F17). It is promoted unless another node has more.
+    /// No RW serves, and the last one doubts the end of its log (F17), or has `voter` off (F20). It is promoted unless
+    /// another node has more; a voter needs only as much.
     Resume,
 }
 

@@ -3,9 +3,9 @@
 //! A write that waits for *k* ROs is on *k* + 1 members, including the RW, and so on one of any *n* - *k*. That
 //! many promises also leave the previous RW fewer than *k* followers, which ends its quorum lease (E3).
 
-use headwater_protocol::CommitMode;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::status::Tolerance;
+use headwater_protocol::{CommitMode, Epoch};
 
 use crate::NodeView;
 
@@ -106,11 +106,12 @@ impl Quorum {
 
     /// The members that are not among `nodes`. Copies of one member count once.
     ///
-    /// F3. If every member's id is among them, none is missing, whatever their names and addresses. That is how a
-    /// cluster moves. One copy among them decides nothing, because the other members are a quorum without it.
+    /// F3. None is missing if the whole cluster has moved: each member's id belongs to a renamed node or a copy. Beside
+    /// a member that is still in place, a renamed node could be an old copy of one that has later writes.
     pub fn missing<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Vec<&Member> {
-        let has_id = |member: &Member| nodes.clone().any(|node| node.id == member.node);
-        if self.size() < self.members.nodes.len() && self.members.nodes.iter().all(has_id) {
+        let moved = nodes.clone().filter(|node| node.is_renamed() || node.is_in_doubt(Epoch::MAX));
+        let has_moved = |member: &Member| moved.clone().any(|node| node.id == member.node);
+        if self.size() < self.members.nodes.len() && self.members.nodes.iter().all(has_moved) {
             return Vec::new();
         }
         self.members.nodes.iter().filter(|member| !nodes.clone().any(|node| node.is_member(member))).collect()

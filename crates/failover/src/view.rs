@@ -101,7 +101,7 @@ impl NodeView {
             (Role::Ro, _) => NodeRole::Ro,
         };
         let counts = |address: &str| report.members.nodes.iter().any(|m| m.counts && m.address == address);
-        let followers = report.replicas.iter().filter(|ro| counts(&ro.address));
+        let followers = report.replicas.iter().filter(|ro| counts(&ro.address) && ro.uncounted.is_empty());
         let upstream = report.upstream.as_ref();
         let health = report.health.as_ref();
         NodeView {
@@ -247,10 +247,4 @@ impl NodeView {
     pub(crate) fn is_rolled_back(&self, witness: &NodeView) -> bool {
         self.owes_commits_to(witness) && self.lacks_commits_of(witness)
     }
-}
-
-/// F20. Whether `node` has `voter` off, but is still among `members`. Commits may have depended on it, so it promises.
-pub fn is_leaving(node: &NodeView, members: &Members) -> bool {
-    node.log.as_ref().is_some_and(|log| log.is_non_voter)
-        && members.nodes.iter().any(|member| member.node == node.id)
 }

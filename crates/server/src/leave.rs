@@ -1,42 +1,49 @@
 //! Passes the RW role on from a node with `voter = "off"` (F20).
 //!
-//! Such a node becomes the RW only while it is still a member, and no voter is known to have all of its writes.
+//! Such a node becomes the RW only while it is still a member, and has more of the log than every voter.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_client::run_promotion;
+use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::NodeRole;
+use headwater_failover::internal::can_hand_over;
 use headwater_failover::promotion::{Mode, Request};
 use headwater_protocol::Epoch;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::last_reason::LastReason;
-use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
+use crate::peers::Peers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest pause after a failed switchover. Each one interrupts writes.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Starts with the RW role, and outlasts it: a switchover continues after this node has stepped down.
-pub(crate) async fn hand_over(peers: Peers) {
-    let peers = peers.with_timeout(SLOW_STATUS_TIMEOUT);
+///
+/// A switchover that is rolled back starts the role again. `running` then keeps a second task from undercutting the backoff.
+pub(crate) async fn hand_over(peers: Peers, running: Arc<Mutex<()>>) {
+    let _running = running.lock().await;
     let request = Request::new(Mode::Switchover, None, Epoch::NONE);
-    let mut reason = LastReason::default();
-    let mut epoch = None;
-    warn!("`voter` is off; serving as the RW only until a voter has the whole log");
+    let mut backoff = POLL_INTERVAL;
+    let mut previous_end = None;
     loop {
         sleep(POLL_INTERVAL).await;
-        let Some(own) = peers.own().await else { continue };
-        // A switchover that was rolled back has started another epoch, and with it another task.
-        if own.role != NodeRole::Rw || own.epoch != *epoch.get_or_insert(own.epoch) {
+        let nodes = peers.survey().await;
+        let Some(own) = nodes.first() else { continue };
+        if own.role != NodeRole::Rw {
             return;
         }
-        if own.followers == 0 {
+        let end = own.log.as_ref().and_then(|log| log.epochs.last().copied());
+        if !std::mem::replace(&mut previous_end, end).is_some_and(|end| can_hand_over(&nodes, end)) {
             continue;
         }
         match run_promotion(&peers, &request).await {
             Ok((report, _)) => return info!(rw = report.promoted.name, "a voter has taken the RW role"),
-            Err(why) if reason.changes_to(&why) => warn!(%why, "cannot hand the RW role over"),
-            Err(_) => {}
+            Err(why) => warn!(%why, "cannot hand the RW role over"),
         }
+        backoff = BACKOFF_MAX.min(backoff * 2);
+        sleep(backoff).await;
     }
 }

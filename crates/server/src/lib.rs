@@ -175,7 +175,16 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     }
     let coordination = Coordination::of(&config, &host, dir.as_ref())?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
-    let node = Node { program, config, limits: *limits, host, dir, coordination, archive };
+    let node = Node {
+        program,
+        config,
+        limits: *limits,
+        host,
+        dir,
+        coordination,
+        archive,
+        handing_over: Arc::default(),
+    };
     let handover =
         node.coordination.clone().map(|etcd| node.host.control().spawn(etcd.hand_over_when_stalled()));
     let result = node.run_roles(server);
@@ -196,6 +205,8 @@ struct Node {
     dir: Option<Arc<DataDir>>,
     coordination: Option<Arc<Coordination>>,
     archive: Option<Archive>,
+    /// Held while a non-voter tries to pass the RW role on.
+    handing_over: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Node {
@@ -252,7 +263,10 @@ impl Node {
                     (lease, options.quiet_since) = (Some(held), lease_wait_start(options.quiet_since, since));
                 }
                 if !self.config.ro.is_voter() {
-                    self.host.control().spawn(leave::hand_over(Peers::of(&self.host)));
+                    warn!("`voter` is off; serving as the RW only until a voter has caught up");
+                    self.host
+                        .control()
+                        .spawn(leave::hand_over(Peers::of(&self.host), self.handing_over.clone()));
                 }
                 let (ended, change) = headwater_rw_node::run_epoch(
                     &self.host,
@@ -395,7 +409,7 @@ impl Node {
         // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
         // commit mode keeps the leader key instead.
         let keeps_key = |etcd: &Arc<Coordination>| requested.is_some() && etcd.leader_lease().is_some();
-        let may_resume = self.coordination.as_ref().is_none_or(keeps_key);
+        let may_resume = self.config.ro.is_voter() && self.coordination.as_ref().is_none_or(keeps_key);
         if may_resume && startup::resumes(&self.host, dir, &recovered, options.quiet_since)? {
             recovered.fits(self.config.rw.ring_bytes())?;
             if recovered.end.lsn < whole {

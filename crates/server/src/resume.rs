@@ -1,11 +1,12 @@
 //! Without etcd, returns the role to an RW that doubts the end of its log (F17).
 //!
 //! The node has started as an RO, and promotes the most up-to-date member. If that is another one, the node receives the
-//! missing records from it, and then runs a switchover to itself.
+//! missing records from it, and then runs a switchover to itself. A last RW that has `voter` off runs only the promotion (F20).
 
 use std::time::Duration;
 
 use headwater_client::run_promotion;
+use headwater_failover::internal::needs_successor;
 use headwater_failover::promotion::{Mode, Request};
 use headwater_failover::startup::needs_promotion;
 use headwater_failover::{NodeRole, NodeView};
@@ -36,7 +37,8 @@ pub(crate) async fn resume(peers: Peers, role: Stop) {
 /// Returns the epoch that it has started.
 async fn promote_most_recent(peers: &Peers) -> Option<Epoch> {
     let (request, mut reason) = (Request::new(Mode::Resume, None, Epoch::NONE), LastReason::default());
-    while needs_promotion(&next_view(peers).await) {
+    let is_due = |own: NodeView| needs_promotion(&own) || needs_successor(&own);
+    while is_due(next_view(peers).await) {
         match run_promotion(peers, &request).await {
             Ok((report, _)) => return Some(report.promoted.epoch),
             Err(why) if reason.changes_to(&why) => warn!(%why, "cannot resume as the RW yet"),

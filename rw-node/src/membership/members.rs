@@ -63,6 +63,8 @@ struct Inner {
     known: HashMap<Uuid, u64>,
     /// The members that a stored absence of this epoch may name.
     absent: Vec<Uuid>,
+    /// Whether the last write of the absence has failed.
+    is_absence_unsaved: bool,
 }
 
 impl Inner {
@@ -119,6 +121,7 @@ impl Members {
             annotations,
             nodes_revision: 0,
             known: HashMap::new(),
+            is_absence_unsaved: false,
             absent: absence.map(|absence| absence.nodes).unwrap_or_default(),
         };
         let members = Members {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, LastRecord};
@@ -60,7 +59,7 @@ impl Attempt {
             return Err(Refusal::Lost(winner.name.clone()));
         }
         let target = request.target.as_ref().map(|target| survey.resolve(target).cloned()).transpose()?;
-        // F20. Only the nodes themselves pick a non-voter, as a last resort.
+        // F20. An operator cannot name a non-voter. It is promoted only if it is ahead of every voter.
         let is_automatic = matches!(request.mode, Mode::Election | Mode::Recovery);
         if let Some(non_voter) = target.as_ref().filter(|target| !target.keeps_log && !is_automatic) {
             return Err(Refusal::NoSuchNode(non_voter.name.clone()));
@@ -144,19 +143,11 @@ impl Attempt {
         let mut suspects = Vec::new();
         if self.survey.has_open_promise() {
             // Any member may be the earlier attempt's candidate.
-            suspects.extend(quorum.members.nodes.iter().map(|member| member.address.clone()));
+            suspects.extend(quorum.members.nodes.into_iter().map(|member| member.address));
         }
         match &self.previous {
             Previous::Absent(address) => suspects.extend(address.clone()),
-            Previous::Former(rw) => {
-                suspects.push(rw.address.clone());
-                // A renamed node may be a copy, whose original serves where the other members know it.
-                let entries = self.survey.nodes.iter().flat_map(|node| &node.members.nodes);
-                let original = entries
-                    .filter(|member| member.node == rw.id && rw.is_renamed())
-                    .find(|member| !is_unknown_address(&member.address) && !rw.is_at(&member.address));
-                suspects.extend(original.map(|member| member.address.clone()));
-            }
+            Previous::Former(rw) => suspects.push(rw.address.clone()),
             Previous::Serving(rw) | Previous::SteppedDown(rw, _) => suspects.retain(|at| !rw.is_at(at)),
         }
         suspects.retain(|address| !promised.clone().any(|node| node.is_at(address)));
@@ -355,7 +346,7 @@ impl Attempt {
         match (self.mode, &self.previous) {
             (Mode::Forced, _) => return Ok(()),
             (Mode::Recovery, Previous::Former(rw)) if Some(rw) == self.target.as_ref() => {}
-            (Mode::Resume, Previous::Former(rw)) if self.doubts_own_log(rw) => {}
+            (Mode::Resume, Previous::Former(rw)) if self.doubts_own_log(rw) || !rw.keeps_log => {}
             (Mode::Recovery | Mode::Resume, _) | (Mode::Switchover, Previous::Absent(_)) => {
                 return Err(Refusal::NoRw);
             }
@@ -421,7 +412,7 @@ impl Attempt {
             lossless && is_next_term && self.cooperating_rw().is_some() && !self.survey.has_open_promise();
         let needed = match self.mode {
             // No operator has accepted the loss of what an absent successor acknowledged.
-            Mode::Recovery | Mode::Switchover if self.may_have_successor(quorum) => members,
+            Mode::Recovery | Mode::Switchover | Mode::Resume if self.may_have_successor(quorum) => members,
             Mode::Recovery => quorum.size().max(quorum.commit_size()),
             // One of a commit quorum would have promised any successor, so the RW was not stale.
             _ if is_handover => quorum.size().min(quorum.commit_size()),

@@ -5,8 +5,8 @@ use headwater_protocol::replication::Member;
 
 use super::Refusal;
 use crate::addresses::locate_members;
+use crate::leaving::is_leaving;
 use crate::quorum::Quorum;
-use crate::view::is_leaving;
 use crate::{NodeRole, NodeView};
 
 /// The nodes of one cluster that responded.

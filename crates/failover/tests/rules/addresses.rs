@@ -1,7 +1,7 @@
 //! F24.
 
 use headwater_failover::internal::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
-use headwater_failover::promotion::Mode;
+use headwater_failover::promotion::{Mode, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::internal::{is_unknown_address, unknown_address};
 use headwater_protocol::replication::Members;
@@ -139,16 +139,16 @@ fn after_rename(node: &NodeView) -> NodeView {
 }
 
 #[test]
-fn f3_renamed_members_are_a_quorum_if_all_members_promise() {
+fn f3_renamed_members_are_a_quorum_if_all_members_have_moved_and_promise() {
     for (n, k) in sizes() {
         for renamed in 1..1 << n {
             let mut nodes = cluster(n, k);
             for (index, node) in nodes.iter_mut().enumerate() {
                 *node = if renamed >> index & 1 == 1 { after_rename(node) } else { after_move(node) };
                 node.commit = Some(CommitMode::Flushed(k as u8));
+                log(node).doubt = Some(Epoch::MAX);
             }
-            let mode = if renamed & 1 == 1 { Mode::Resume } else { Mode::Failover };
-            for mode in [mode, Mode::Election] {
+            for mode in [Mode::Resume, Mode::Election] {
                 let choice = promote(mode, None, &nodes).unwrap();
                 assert!(choice.fenced && !choice.may_lose_writes, "{n} {k} {renamed:b} {mode:?}");
             }
@@ -157,6 +157,17 @@ fn f3_renamed_members_are_a_quorum_if_all_members_promise() {
         let attempt = plan(Mode::Election, None, &nodes).unwrap();
         assert!(attempt.choose(&promises(&nodes[1..])).is_err(), "{n} {k}: one has not promised");
     }
+}
+
+#[test]
+fn f3_a_renamed_copy_does_not_stand_in_for_a_member_beside_nodes_that_have_not_moved() {
+    let mut nodes = cluster(3, 1);
+    nodes[0].role = NodeRole::Ro;
+    log(&mut nodes[0]).doubt = Some(FIRST);
+    nodes[1] = after_rename(&nodes[1]);
+    assert!(matches!(promote(Mode::Election, None, &nodes), Err(Refusal::InDoubt { .. })));
+    nodes[0] = after_rename(&nodes[0]);
+    assert!(matches!(promote(Mode::Election, None, &nodes), Err(Refusal::NoQuorum { .. })));
 }
 
 #[test]

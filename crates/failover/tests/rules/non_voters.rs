@@ -1,5 +1,6 @@
 //! Members that have restarted with `voter` off, and have not been removed yet (F20).
 
+use headwater_failover::internal::{can_hand_over, needs_successor};
 use headwater_failover::promotion::{Mode, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 
@@ -47,4 +48,32 @@ fn f20_a_switchover_never_picks_a_non_voter() {
     nodes[0].role = NodeRole::Rw;
     let attempt = plan(Mode::Switchover, None, &nodes).unwrap();
     assert_eq!(Vec::from_iter(attempt.candidates().map(|node| &node.name)), ["n1", "n2"]);
+}
+
+#[test]
+fn f20_with_local_the_last_rw_needs_every_member_to_pass_its_role_on() {
+    let mut nodes = cluster(3, 0);
+    nodes[0].role = NodeRole::Ro;
+    assert!(!needs_successor(&nodes[0]));
+    nodes[0].keeps_log = false;
+    log(&mut nodes[0]).is_non_voter = true;
+    assert!(needs_successor(&nodes[0]));
+    assert_eq!(winner(Mode::Resume, None, &nodes).unwrap(), "n2");
+    assert!(matches!(winner(Mode::Resume, None, &nodes[..2]), Err(Refusal::NoQuorum { needed: 3, .. })));
+}
+
+#[test]
+fn f20_the_role_passes_only_to_a_voter_that_has_caught_up_and_has_a_good_disk() {
+    let mut nodes = cluster(2, 1);
+    let end = log(&mut nodes[0]).epochs[0];
+    assert!(can_hand_over(&nodes, end));
+    let faults: [fn(&mut NodeView); 4] = [
+        |ro| set_log(ro, 50, 50),
+        |ro| ro.disk_full = true,
+        |ro| ro.keeps_log = false,
+        |ro| ro.attached = false,
+    ];
+    for fault in faults {
+        assert!(!can_hand_over(&[nodes[0].clone(), changed(&nodes[1], fault)], end));
+    }
 }

@@ -81,11 +81,13 @@ fn doubtful_quorum(reports: &[&NodeReport]) -> Option<Problem> {
     let absent = Vec::from_iter(absent.map(|member| format!("{} at {}", member.name, member.address)));
     let ends = logs().filter_map(|(_, log)| log.epochs.last());
     let (epoch, lsn) = ends.map(|end| (end.epoch, end.lsn)).max().unwrap_or_default();
-    (!absent.is_empty()).then(|| {
+    let trusted = logs().filter(|(report, log)| report.keeps_log && log.doubt.is_none()).count();
+    let needed = latest.failover.as_ref()?.promotion_quorum?;
+    (!absent.is_empty() && trusted < needed).then(|| {
         let detail = format!(
             "any write that was acknowledged after LSN {lsn} of epoch {epoch} may now exist only on {}, because the log of \
-             {} is in doubt; to lose nothing, start the absent members; to give up those writes, run \
-             `headwater promote --force`",
+             {} is in doubt. `headwater promote` succeeds if it can rule that out. Otherwise start the absent members, \
+             which loses nothing, or run `headwater promote --force`, which gives up those writes",
             absent.join(" or "),
             doubter.name
         );

@@ -31,7 +31,7 @@ impl Members {
         let recorded = self.inner.lock().absent.clone();
         let confirming = self.replicas.attached() as usize;
         let next = next_absentees(&recorded, &self.detached(), long_detached, confirming, self.needed);
-        if next == recorded || !can_store_absence(&self.dir) {
+        if (next == recorded && !self.inner.lock().is_absence_unsaved) || !can_store_absence(&self.dir) {
             return Ok(false);
         }
         // A failed write leaves either absence on the disk, so both sets stay excluded until one succeeds.
@@ -39,7 +39,9 @@ impl Members {
         self.exclude(recorded.iter().chain(added).copied().collect());
         // Read after the exclusion: no member in `next` can confirm a later record.
         let absence = Absence::new(self.list().epoch, appended(), next);
-        set_absence(&self.dir, Some(&absence).filter(|absence| !absence.nodes.is_empty()))?;
+        let saved = set_absence(&self.dir, Some(&absence).filter(|absence| !absence.nodes.is_empty()));
+        self.inner.lock().is_absence_unsaved = saved.is_err();
+        saved?;
         info!(target: LOG_TARGET, absent = absence.nodes.len(), since = %absence.lsn, "absent members recorded");
         self.exclude(absence.nodes);
         Ok(true)
