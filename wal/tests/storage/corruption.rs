@@ -204,7 +204,12 @@ fn garbage_after_the_end_is_a_torn_tail_and_loses_no_record() {
             let report = report.unwrap();
             assert_eq!((read.len(), report.end), (model.written.len(), model.end));
             let torn = report.torn.unwrap();
-            assert_eq!((torn.offset, torn.bytes), (end_offset, offset + 1 - end_offset));
+            // The rest of a changed sentinel is no padding either.
+            let word_offset = offset - offset % 8;
+            let mut word = [0; 8];
+            File::open(&last.file).unwrap().read_exact_at(&mut word, word_offset).unwrap();
+            let last_byte = word_offset + word.iter().rposition(|byte| *byte != 0).unwrap() as u64;
+            assert_eq!((torn.offset, torn.bytes), (end_offset, last_byte + 1 - end_offset));
         });
     }
 }
