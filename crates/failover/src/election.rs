@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 #[allow(deprecated)]
 pub use crate::compat::{may_evict, promoted_may_evict};
-use crate::leaving::is_leaving;
+use crate::leaving::can_promise;
 use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
@@ -183,8 +183,7 @@ impl Elector {
         };
         let members = Quorum::of(nodes.iter()).members;
         let is_rival = |node: &&NodeView| {
-            let can_promise = node.keeps_log || is_leaving(node, &members);
-            node.role == NodeRole::Ro && can_promise && node.address != own.address
+            node.role == NodeRole::Ro && can_promise(node, &members) && node.address != own.address
         };
         let is_fit = |node: &&NodeView| node.keeps_log && can_start(node) && !node.has_bad_disk();
         let (fit, unfit): (Vec<_>, Vec<_>) = nodes.iter().filter(is_rival).partition(is_fit);

@@ -6,10 +6,11 @@ use headwater_protocol::status::LogPosition;
 use crate::startup::may_resume;
 use crate::{NodeRole, NodeView};
 
-/// Whether `node` has `voter` off, but is still among `members`. Commits may have depended on it, so it promises.
-pub fn is_leaving(node: &NodeView, members: &Members) -> bool {
-    node.log.as_ref().is_some_and(|log| log.is_non_voter)
-        && members.nodes.iter().any(|member| member.node == node.id)
+/// Whether `node` takes part in promotions. A non-voter does while it is still among `members`, because commits may have
+/// depended on it.
+pub fn can_promise(node: &NodeView, members: &Members) -> bool {
+    let is_non_voter = node.log.as_ref().is_some_and(|log| log.is_non_voter);
+    node.keeps_log || (is_non_voter && members.nodes.iter().any(|member| member.node == node.id))
 }
 
 /// Whether `own` would resume as the RW, but has `voter` off. It runs a promotion instead.

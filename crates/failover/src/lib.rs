@@ -44,5 +44,5 @@ pub use view::{NodeRole, NodeView};
 pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
-    pub use crate::leaving::{can_hand_over, is_leaving, needs_successor};
+    pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
 }

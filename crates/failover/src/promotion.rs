@@ -47,8 +47,8 @@ pub enum Mode {
     Election,
     /// The target stepped down for an attempt that was never completed, and takes its role back (F7).
     Recovery,
-    /// No RW serves, and the last one doubts the end of its log (F17), or has `voter` off (F20). It is promoted unless
-    /// another node has more; a voter needs only as much.
+    /// The last RW cannot resume, because it doubts the end of its log (F17) or has `voter` off (F20). The most
+    /// up-to-date node is promoted. A tie goes to a voter, and among voters to the last RW.
     Resume,
 }
 

@@ -106,15 +106,19 @@ impl Quorum {
 
     /// The members that are not among `nodes`. Copies of one member count once.
     ///
-    /// F3. None is missing if the whole cluster has moved: each member's id belongs to a renamed node or a copy. Beside
-    /// a member that is still in place, a renamed node could be an old copy of one that has later writes.
+    /// F3. None is missing if the whole cluster has moved. Beside a member that is still in place, a renamed node could
+    /// be an old copy of one that has later writes.
     pub fn missing<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Vec<&Member> {
-        let moved = nodes.clone().filter(|node| node.is_renamed() || node.is_in_doubt(Epoch::MAX));
-        let has_moved = |member: &Member| moved.clone().any(|node| node.id == member.node);
-        if self.size() < self.members.nodes.len() && self.members.nodes.iter().all(has_moved) {
+        if self.size() < self.members.nodes.len() && self.has_moved_to(nodes.clone()) {
             return Vec::new();
         }
         self.members.nodes.iter().filter(|member| !nodes.clone().any(|node| node.is_member(member))).collect()
+    }
+
+    /// F3. Whether each member's id belongs to a renamed node or a copy among `nodes`.
+    pub(crate) fn has_moved_to<'a>(&self, nodes: impl Iterator<Item = &'a NodeView> + Clone) -> bool {
+        let moved = nodes.filter(|node| node.is_renamed() || node.is_in_doubt(Epoch::MAX));
+        self.members.nodes.iter().all(|member| moved.clone().any(|node| node.id == member.node))
     }
 
     /// F10. While a member does not count yet: how many more must have the list before it replaces the earlier ones.

@@ -210,6 +210,11 @@ impl NodeView {
         self.log.as_ref().and_then(|log| log.doubt).is_some_and(|doubt| doubt >= epoch)
     }
 
+    /// F3, F17. On the last RW, which responds as an RO: whether it may lack records that it has flushed.
+    pub(crate) fn may_lack_own_records(&self) -> bool {
+        self.is_in_doubt(self.epoch) || self.is_renamed()
+    }
+
     /// F17. Whether a log that ends at `end` has every record that this node may have lost.
     pub(crate) fn is_doubt_covered_by(&self, end: (Epoch, Lsn)) -> bool {
         self.log.as_ref().and_then(|log| log.doubt.zip(log.doubt_limit)).is_some_and(|limit| limit <= end)

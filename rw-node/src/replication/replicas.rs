@@ -25,7 +25,7 @@ pub(crate) struct Replica {
     pub(crate) node: Uuid,
     pub(crate) name: String,
     pub(crate) address: String,
-    /// Whether it is a voter. Otherwise it counts toward no quorum, even while it is still listed as a member (F20).
+    /// Whether it is a voter. Otherwise it confirms no commit, even while it is still listed as a member (F20).
     pub(crate) keeps_log: bool,
     /// The member list revision sent in the handshake. The RO persists it before its first progress report.
     pub(crate) handshake_revision: u64,

@@ -13,6 +13,7 @@ use headwater_protocol::{Epoch, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::leaving::can_promise;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -183,7 +184,12 @@ impl Watchdog {
 /// affects are a promotion quorum, and the next RW could commit.
 pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {
     let quorum = Quorum::of(nodes.iter());
-    let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.keeps_log);
+    // F20. A non-voter's promise counts, but it confirms no commit. So it helps only to replace an RW that has ended.
+    let takes_part = |node: &NodeView| match fault {
+        Fault::Ended => can_promise(node, &quorum.members),
+        _ => node.keeps_log,
+    };
+    let ros = nodes.iter().filter(|node| node.role == NodeRole::Ro && takes_part(node));
     let rws = nodes.iter().filter(|node| node.role == NodeRole::Rw);
     let keeps_commits = rws.clone().all(|rw| ros.clone().any(|ro| !ro.lacks_commits_of(rw)));
     // Only the caller has probed for a TTL. Another RO may just have restarted, or have missed one renewal.
@@ -194,7 +200,7 @@ pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]
         // That RW can never commit again, so its status shows whether a restart has cost the ROs a write.
         Fault::Superseded if rws.clone().next().is_some() && keeps_commits => ro.promised > epoch,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
-        _ if quorum.may_have_lost_records(ro) => false,
+        _ if quorum.may_have_lost_records(ro) && !is_covered(ro, nodes) => false,
         Fault::Unreachable | Fault::TooFewFollowers => has_long_been_stale(ro),
         Fault::DiskHung => true,
         Fault::Superseded => ro.promised > epoch,
@@ -223,6 +229,16 @@ pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]
         && reachable >= quorum.commit_size()
         && !is_switchover
         && has_successor
+}
+
+/// F11. Whether a former RW among `nodes` has every acknowledged write that `restarted` can have forgotten. An RO stores an
+/// epoch's member list before it confirms a write, and an RW flushes a write before it acknowledges it.
+fn is_covered(restarted: &NodeView, nodes: &[NodeView]) -> bool {
+    let has_whole_log = |rw: &NodeView| {
+        !rw.may_lack_own_records() && !rw.fsync_off && !nodes.iter().any(|witness| rw.is_rolled_back(witness))
+    };
+    let mut former_rws = nodes.iter().filter(|node| node.role == NodeRole::Ro && node.was_last_rw());
+    former_rws.any(|rw| rw.epoch >= restarted.members.epoch && has_whole_log(rw))
 }
 
 /// F14. Whether a promoted node that last `followed` an epoch, and has `waited` for the key, preempts the holder of the

@@ -237,7 +237,7 @@ impl Attempt {
         };
         let is_outdated = self.etcd.map_or(Ok(false), |etcd| etcd.check(candidate, &quorum, promises))?;
         let is_sound = has_all_commits && !is_waived && !is_outdated;
-        let rw_is_in_doubt = matches!(&self.previous, Previous::Former(rw) if may_lack_own_records(rw));
+        let rw_is_in_doubt = matches!(&self.previous, Previous::Former(rw) if rw.may_lack_own_records());
         let lossless = lossless && is_sound && !rw_is_in_doubt;
         let is_complete = |etcd: Evidence| {
             etcd.proves_complete(candidate, self.has_whole_log(candidate, promises) && !rw_is_in_doubt)
@@ -254,7 +254,8 @@ impl Attempt {
         let fenced = is_sound && is_established && quorum.fences() && quorum.is_met_by(trusted.clone());
         let is_intact = fenced
             && doubts.is_ok()
-            && quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node)));
+            && (self.has_moved_with_rw(&quorum, trusted.clone())
+                || quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node))));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
         let (members, skipped) = (quorum.members, Vec::new());
         let inherited = self.annotations_of(&members, promises);
@@ -338,7 +339,7 @@ impl Attempt {
 
     /// F17. With `local`, no other node need have what the previous RW has lost, so waiting for them gains nothing.
     fn doubts_own_log(&self, rw: &NodeView) -> bool {
-        may_lack_own_records(rw) && self.surveyed_quorum().fences()
+        rw.may_lack_own_records() && self.surveyed_quorum().fences()
     }
 
     /// Whether the attempt succeeds if every node that responded cooperates.
@@ -377,6 +378,18 @@ impl Attempt {
         self.check_restarts(&quorum, self.voters())
     }
 
+    /// F3, F11. Whether the whole cluster has moved, and no node shows that the copy of the last RW is outdated. That RW
+    /// has flushed every acknowledged write, so it does not matter what the ROs had only in memory.
+    fn has_moved_with_rw<'a>(
+        &self,
+        quorum: &Quorum,
+        promised: impl Iterator<Item = &'a NodeView> + Clone,
+    ) -> bool {
+        let Previous::Former(rw) = &self.previous else { return false };
+        let is_torn = rw.is_in_doubt(rw.epoch) && !rw.is_in_doubt(Epoch::MAX);
+        !is_torn && !rw.fsync_off && quorum.has_moved_to(promised) && !self.misses_epoch(quorum)
+    }
+
     /// F11. Nodes that crash together tend to return together, and the RW has flushed every acknowledged write.
     /// The wait is bounded because the RW may never return.
     fn check_restarts<'a>(
@@ -384,7 +397,7 @@ impl Attempt {
         quorum: &Quorum,
         promised: impl Iterator<Item = &'a NodeView> + Clone,
     ) -> Result<(), Refusal> {
-        if self.mode == Mode::Forced {
+        if self.mode == Mode::Forced || self.has_moved_with_rw(quorum, promised.clone()) {
             return Ok(());
         }
         let is_recent =
@@ -437,9 +450,4 @@ impl Attempt {
         let missing = missing.iter().map(|member| format!("{} at {}", member.name, member.address)).collect();
         Err(Refusal::NoQuorum { promised, needed, members, commit: quorum.commit, missing })
     }
-}
-
-/// F3, F17. Whether the last RW, which responds as an RO, may lack records that it has flushed.
-fn may_lack_own_records(rw: &NodeView) -> bool {
-    rw.is_in_doubt(rw.epoch) || rw.is_renamed()
 }

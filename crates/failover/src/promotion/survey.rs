@@ -1,11 +1,11 @@
 //! The cluster as a promotion finds it.
 
 use headwater_protocol::Epoch;
-use headwater_protocol::replication::Member;
+use headwater_protocol::replication::{Member, Members};
 
 use super::Refusal;
 use crate::addresses::locate_members;
-use crate::leaving::is_leaving;
+use crate::leaving::can_promise;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -13,8 +13,8 @@ use crate::{NodeRole, NodeView};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Survey {
     pub(super) nodes: Vec<NodeView>,
-    /// F20. The addresses of the non-voters that take part. An RW that serves needs none, and soon removes them.
-    leaving: Vec<String>,
+    /// F20. The list whose non-voters take part. It is empty while an RW serves, which needs none and soon removes them.
+    listed: Members,
 }
 
 /// Evidence of another attempt (F5).
@@ -35,11 +35,9 @@ impl Survey {
     /// A survey of these responses.
     pub fn new(mut nodes: Vec<NodeView>) -> Survey {
         locate_members(&mut nodes);
-        let members = Quorum::of(nodes.iter()).members;
-        let mut survey = Survey { nodes, leaving: Vec::new() };
+        let mut survey = Survey { nodes, listed: Members::default() };
         if survey.rw().is_none() {
-            let leaving = survey.nodes.iter().filter(|node| is_leaving(node, &members));
-            survey.leaving = leaving.map(|node| node.address.clone()).collect();
+            survey.listed = Quorum::of(survey.nodes.iter()).members;
         }
         survey
     }
@@ -114,8 +112,7 @@ impl Survey {
 
     /// The ROs that can promise.
     pub(super) fn ros(&self) -> impl Iterator<Item = &NodeView> + Clone {
-        let can_promise = |node: &NodeView| node.keeps_log || self.leaving.contains(&node.address);
-        self.nodes.iter().filter(move |node| node.role == NodeRole::Ro && can_promise(node))
+        self.nodes.iter().filter(|node| node.role == NodeRole::Ro && can_promise(node, &self.listed))
     }
 
     /// F3. Whether the node can be expected to have what was acknowledged under its id.

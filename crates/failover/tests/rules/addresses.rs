@@ -1,7 +1,7 @@
 //! F24.
 
 use headwater_failover::internal::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
-use headwater_failover::promotion::{Mode, Refusal};
+use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::internal::{is_unknown_address, unknown_address};
 use headwater_protocol::replication::Members;
@@ -156,6 +156,38 @@ fn f3_renamed_members_are_a_quorum_if_all_members_have_moved_and_promise() {
         let nodes = Vec::from_iter(cluster(n, k).iter().map(after_rename));
         let attempt = plan(Mode::Election, None, &nodes).unwrap();
         assert!(attempt.choose(&promises(&nodes[1..])).is_err(), "{n} {k}: one has not promised");
+    }
+}
+
+#[test]
+fn f11_a_cluster_that_has_moved_with_its_rw_neither_waits_nor_reports_a_loss() {
+    let restarted = |node: &NodeView| changed(node, |node| log(node).catching_up = true);
+    let copied = |node: &NodeView| changed(&after_move(node), |node| log(node).doubt = Some(Epoch::MAX));
+    for (n, k) in sizes() {
+        for relocate in [copied, after_rename] {
+            let nodes = Vec::from_iter(cluster(n, k).iter().map(|node| restarted(&relocate(node))));
+            for mode in [Mode::Resume, Mode::Election] {
+                assert!(!promote(mode, None, &nodes).unwrap().may_lose_writes, "{n} {k} {mode:?}");
+            }
+        }
+    }
+
+    // In each case, the RW's copy may lack a write that an RO has forgotten.
+    let changes: [fn(&mut [NodeView]); 5] = [
+        |nodes| log(&mut nodes[1]).doubt = None,
+        |nodes| set_log(&mut nodes[1], 200, 200),
+        |nodes| nodes[1].members.epoch = FIRST.next(),
+        |nodes| nodes[0].fsync_off = true,
+        |nodes| {
+            nodes[0].name += "-new";
+            log(&mut nodes[0]).doubt = Some(FIRST);
+        },
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut nodes = Vec::from_iter(cluster(3, 1).iter().map(|node| restarted(&copied(node))));
+        nodes.iter_mut().for_each(|node| node.uptime = RESTART_GRACE);
+        change(&mut nodes);
+        assert!(promote(Mode::Election, None, &nodes).unwrap().may_lose_writes, "case {case}");
     }
 }
 

@@ -1,5 +1,8 @@
 //! Members that have restarted with `voter` off, and have not been removed yet (F20).
 
+use std::time::Duration;
+
+use headwater_failover::election::{Fault, may_preempt};
 use headwater_failover::internal::{can_hand_over, needs_successor};
 use headwater_failover::promotion::{Mode, Refusal};
 use headwater_failover::{NodeRole, NodeView};
@@ -40,6 +43,15 @@ fn f20_a_removed_non_voter_takes_no_part_although_its_own_list_names_it() {
     nodes[1].members.nodes.pop();
     nodes[1].members.revision += 1;
     assert_eq!(winner(Mode::Failover, None, &nodes).unwrap(), "n2");
+}
+
+#[test]
+fn f20_listed_non_voters_help_to_preempt_only_an_rw_that_has_ended() {
+    let mut ros = restarted().split_off(1);
+    ros.iter_mut().for_each(|ro| ro.attached = false);
+    assert!(may_preempt(Fault::Ended, ros[0].epoch, Duration::ZERO, &ros));
+    assert!(!may_preempt(Fault::Ended, ros[0].epoch, Duration::ZERO, &ros[..3]));
+    assert!(!may_preempt(Fault::Unreachable, ros[0].epoch, Duration::ZERO, &ros));
 }
 
 #[test]

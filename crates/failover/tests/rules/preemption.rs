@@ -124,6 +124,34 @@ fn f14_preemption_needs_a_quorum_that_has_every_write_and_can_commit() {
     assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "a restarted RO");
 }
 
+/// Node 2 has won a switchover, and hangs with the key.
+#[test]
+fn f14_restarted_ros_preempt_if_the_last_rw_is_among_them_with_its_whole_log() {
+    let mut ros = cluster(3, 1)[..2].to_vec();
+    for ro in &mut ros {
+        ro.role = NodeRole::Ro;
+        ro.attached = false;
+        ro.uptime = TTL;
+        ro.promised = NEXT_TERM;
+        log(ro).catching_up = true;
+    }
+    assert!(may_preempt(Fault::Unreachable, NEXT_TERM, TTL, &ros));
+
+    let flaws: [fn(&mut NodeView); 3] =
+        [|rw| log(rw).doubt = Some(FIRST), |rw| rw.fsync_off = true, |rw| set_log(rw, 50, 50)];
+    for flaw in flaws {
+        assert!(!may_preempt(Fault::Unreachable, NEXT_TERM, TTL, &[changed(&ros[0], flaw), ros[1].clone()]));
+    }
+    for follower in 0..2 {
+        let mut ros = ros.clone();
+        ros[follower].members.epoch = NEXT_TERM;
+        assert!(
+            !may_preempt(Fault::Unreachable, NEXT_TERM, TTL, &ros),
+            "it may have confirmed the holder's writes"
+        );
+    }
+}
+
 #[test]
 fn f14_an_ro_that_has_only_just_lost_the_rw_is_no_witness() {
     for staleness in [Some(TTL / 5), None] {

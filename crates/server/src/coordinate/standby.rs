@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use headwater_client::{ControlPlane, PromotionError, run_promotion};
 use headwater_coordination::{Announcement, Holder, Holding, Leadership, Member, NotAcquired};
 use headwater_failover::election::{Action, Elector, Fault, Ineligible, RANK_DELAY};
-use headwater_failover::internal::is_leaving;
+use headwater_failover::internal::can_promise;
 use headwater_failover::promotion::Refusal;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
@@ -180,15 +180,13 @@ impl Standby<'_> {
             received: view.received,
         };
         // F20. A non-voter takes part only until an RW can remove it.
-        let can_promise = view.keeps_log || (!view.attached && is_leaving(view, &view.members));
-        if !can_promise {
+        let takes_part = if view.attached { view.keeps_log } else { can_promise(view, &view.members) };
+        if !takes_part {
             self.announcement = None;
         }
         match self.announcement.as_ref().filter(|(id, _)| *id == view.id) {
             Some((_, announcement)) if campaigns => announcement.set(member),
-            None if can_promise => {
-                self.announcement = Some((view.id, self.node.coordinator.announce(member)))
-            }
+            None if takes_part => self.announcement = Some((view.id, self.node.coordinator.announce(member))),
             _ => {}
         }
     }
