@@ -23,10 +23,19 @@ struct Claim {
     first_chain: Option<u64>,
 }
 
+/// When this RW may write to its directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Granted,
+    /// Another RW has archived this epoch or a later one. If this one is stale or rolled back, it never commits, and a
+    /// directory of its own would block offloading and pruning until an operator removed it.
+    OnceConfirmed,
+}
+
 impl Archiver {
     /// Fails if this RW must not upload anything. Otherwise it records any divergence, and writes `history.json` if
     /// that is missing or corrupt.
-    pub(super) async fn claim(&self, contents: &Contents) -> Result<(), ArchiveError> {
+    pub(super) async fn claim(&self, contents: &Contents) -> Result<Access, ArchiveError> {
         let log = match self.archive.newest_log(contents).await {
             Err(ArchiveError::History { .. } | ArchiveError::Forked { .. }) => None,
             log => log?,
@@ -34,6 +43,8 @@ impl Archiver {
         self.check_owner(contents, log.as_ref()).await?;
         let claim = self.stored_claim(contents).await?;
         self.check_repetition(contents, claim.as_ref()).await?;
+        // Read first, because a confirmation can make the hold necessary.
+        let is_confirmed = self.is_confirmed();
         if self.check_branch(contents, log.as_ref())
             && self.store.is_shared()
             && log.is_some_and(|log| !self.is_continued_by(&log))
@@ -41,10 +52,20 @@ impl Archiver {
             // A2: a prune follows the other branch, which does not need the same layers.
             self.put(&self.archive.hold_path(), format!("{}\n", self.dir()).into()).await?;
         }
+        let has_competitor =
+            contents.all_dirs().iter().any(|dir| dir.epoch >= self.wal.epoch() && *dir != self.dir());
+        if claim.is_none() && has_competitor && !is_confirmed {
+            return Ok(Access::OnceConfirmed);
+        }
         if claim.is_none_or(|claim| claim.log.history != *self.wal.history()) {
             self.upload_history(self.dir(), self.wal.history().clone()).await?;
         }
-        Ok(())
+        Ok(Access::Granted)
+    }
+
+    /// Whether the start of this epoch is committed. With `local`, it always is.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.wal.published() > self.epoch().start
     }
 
     /// Whether this epoch's `history.json` exists. It is the epoch's oldest object, so expiry by age deletes it first.

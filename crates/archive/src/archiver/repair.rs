@@ -5,9 +5,11 @@
 
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_wal::checkpoint;
+use tokio::time::sleep;
 use tracing::warn;
 
-use super::Archiver;
+use super::identity::Access;
+use super::{Archiver, POLL_MAX, POLL_MIN};
 use crate::ArchiveError;
 use crate::contents::Contents;
 
@@ -16,9 +18,8 @@ impl Archiver {
     /// the summary from before.
     pub(super) async fn repair(&self, end: Option<Lsn>) -> Result<(Lsn, Contents), ArchiveError> {
         let _exclusive = self.repairing.lock().await;
-        self.archive.check_directory().await?;
-        let (contents, history) = (self.summary().await?, self.wal.history());
-        self.claim(&contents).await.inspect_err(|_| *self.archived_commit.lock() = None)?;
+        let contents = self.claimed_summary().await?;
+        let history = self.wal.history();
         self.archive_mode(&contents).await?;
         let base = contents.newest_base(history);
         let intact = if self.is_truncated(&contents, base) { Lsn::ZERO } else { self.place(base).0 };
@@ -40,6 +41,24 @@ impl Archiver {
             }
         }
         Ok((end, contents))
+    }
+
+    /// Waits until this RW may write to its directory, and returns the archive's summary as of then.
+    async fn claimed_summary(&self) -> Result<Contents, ArchiveError> {
+        loop {
+            self.archive.check_directory().await?;
+            let contents = self.summary().await?;
+            let access = self.claim(&contents).await.inspect_err(|_| *self.archived_commit.lock() = None)?;
+            if access == Access::Granted {
+                return Ok(contents);
+            }
+            warn!(
+                "another RW has archived this epoch or a later one; archiving starts once enough ROs follow this RW"
+            );
+            while !self.is_confirmed() {
+                sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
+            }
+        }
     }
 
     /// Omits what precedes this node's own log, if the latest state needs none of that.

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use headwater_harness::files::copy_all;
+use headwater_harness::files::{copy_all, snapshot_all};
+use headwater_protocol::status::Role;
 use headwater_tests::promotion::promote;
 
 use super::*;
@@ -108,6 +109,36 @@ async fn a7_epoch_ids_separate_the_branches_of_a_rollback() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a7_a_repeated_epoch_without_an_id_is_not_mixed_with_its_first_run() {
     a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_branch("3").await;
+}
+
+/// The RW repeats an epoch from a snapshot, while the ROs that have the later writes are down.
+#[tokio::test(flavor = "multi_thread")]
+async fn a7_a_rolled_back_rw_that_no_ro_follows_leaves_no_branch() {
+    let backup = Backup::new();
+    let flags = [("archive", &*backup.place), ("archive-every", "100ms"), ("commit", "flushed 1")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
+    cluster.rw.kill();
+    let snapshot = cluster.dir.path().join("snapshot");
+    snapshot_all(&cluster.rw.data_dir(), &snapshot).unwrap();
+    cluster.rw.start().await;
+    cluster.all_attached().await;
+    fill(&cluster, 0..20).await;
+    cluster.all_persisted().await;
+    archived(&cluster.rw).await;
+    cluster.ros.iter_mut().for_each(Node::kill);
+    cluster.rw.kill();
+    let before = directories(&backup);
+
+    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    fs::rename(snapshot, cluster.rw.data_dir()).unwrap();
+    cluster.rw.start().await;
+    until_archive_error(&cluster.rw, "diverged").await;
+    cluster.ros.iter_mut().for_each(Node::spawn);
+    cluster.rw.until("it steps down", |status| status.role == Role::Ro).await;
+    assert_eq!(directories(&backup), before);
+    backup.verify(0).await;
+    backup.prune(0).await;
+    backup.assert_restores(&[], 0..20).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
