@@ -13,16 +13,17 @@ mod raw;
 mod scheduler;
 mod trap;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::thread;
 
 use scheduler::{Process, world};
 
-pub(crate) use clock::{has_wrong_clock, host as host_of_this_thread, now, set_readings_free};
+pub(crate) use clock::{HOSTS_MAX, has_wrong_clock, host as host_of_this_thread, now, set_readings_free};
 pub(crate) use disk::Faults;
 pub(crate) use links::Link;
-pub(crate) use network::address_of;
+pub(crate) use network::{Contact, address_of};
 pub(crate) use raw::{end_after, exit, fix_addresses};
 pub(crate) use scheduler::ProcessState;
 pub(crate) use trap::outside;
@@ -114,6 +115,11 @@ pub(crate) fn repair_links() {
 /// Whether the links between two hosts work in both directions.
 pub(crate) fn is_linked(a: usize, b: usize) -> bool {
     outside(|| world().network.links.are_open(a, b))
+}
+
+/// The connection attempts since the last call.
+pub(crate) fn take_contacts() -> BTreeSet<Contact> {
+    outside(|| std::mem::take(&mut world().network.contacts))
 }
 
 /// Lets `after` file operations on `host` pass, and kills the process that attempts the next. `None` cancels

@@ -9,48 +9,50 @@
 //! it keeps a random subset of the unflushed sectors and directory changes. A failing seed prints the command
 //! that replays it exactly, with the nodes' logs.
 //!
-//! # Faults and checks
+//! # Features
+//!
+//! Each seed draws a commit mode and a set of features, such as etcd, eviction, damaged files or a restore. `--help`
+//! describes them all, and `simulate/features.rs` has their probabilities. A campaign of 250 seeds or more fails if it
+//! never drew one of them. To test a particular combination, name it:
+//!
+//! ```sh
+//! simulate --seeds 20 --commit flushed:1 --features etcd,archive,restore --faults blackout,cut
+//! ```
+//!
+//! # Faults
 //!
 //! The faults are killed and paused processes, kills between two file operations, power loss on one host or all,
 //! full, partial and one-way partitions, slow, hung, full and failing disks, wall clock jumps, promotions,
-//! switchovers and operator accidents (`--accidents`). Seeds that end in 0, 3, 5 or 8 also have a simulated etcd,
-//! which can be cut off, frozen or wiped.
+//! switchovers and operator accidents (`--accidents`). The archive survives a power loss, and no partition affects it. A
+//! host's slow, hung or failed flushes affect its uploads.
+//!
+//! # Checks
 //!
 //! - The history must be linearizable. Every seed also runs and checks the atomic workload.
-//! - After recovery, all nodes must have the same state, with every acknowledged write.
-//! - Writes and strong reads must resume while the faults last, if enough nodes can work together. With etcd, no
-//!   operator helps with that or with the recovery, and a single fault may stop writes for at most `etcd_ttl`
-//!   plus 3 s of virtual time, 2 s after a kill, or 8 s with a slow disk.
-//!   A fault on one RO must cause no failover.
-//! - Odd seeds use read leases. At the default duration, and if commits do not need every RO, a failed holder
-//!   must pause writes once, for at most 200 ms of virtual time.
-//! - Multiples of 7 set a small memory quota, which one client keeps filling and freeing.
-//! - Half of the other seeds evict all but about 64 KiB of entries to history files.
-//! - Seeds from 100 on have an application with an embedded replica, whose reads are part of the history. It is
-//!   killed, frozen and cut off from the RW. Writes must continue, and its local reads must resume after each turn.
-//!   These seeds also read through views.
-//! - From 2000 on, the seeds that evict also set retention policies, unless they combine `local` with accidents. No entry
-//!   within its limits may be missing, and after recovery every node must have exactly those entries. Ages are checked
-//!   until a wall clock jumps. The client keeps adding exemptions, and no acknowledged policy may be missing.
-//! - From 3000 on, half of the seeds that evict also offload to a directory archive, which is pruned before every third
-//!   turn. It survives a power loss, and no partition affects it. A host's slow, hung or failed flushes affect its uploads.
-//!   One shard is written so slowly that its scans read from there. No node may end with a corrupt or missing file.
-//! - From 4000 on, two in three of the seeds that offload first roll all nodes back, and leave the abandoned branch in the
-//!   archive for two turns. Other entries take its seqnos and LSNs, and every node must serve those.
-//! - From 5000 on, no seed uses `local`, and each turn also damages one node, or two with `flushed 2`. It flips a bit in a
-//!   file, zeroes a block, truncates or removes the file, or puts back an older version of it or of the whole directory, also
-//!   in place. With `flushed`, the other nodes may stop too, one of them early, and all start in any order. An object of the
-//!   archive is damaged as well, unless it is the only copy of its entries.
-//! - From 6000 on, the accidents also add and remove a non-voter, and change the commit mode, each around a change of the RW.
-//! - From 7000 on, the seeds with retention that start in the newest log format have more heads than fit in memory,
-//!   and disks that count as nearly full. From 8000 on, they also reuse expired names, and erase.
+//! - After recovery, all nodes must have the same state, with every acknowledged write, and no corrupt history file.
+//! - Writes and strong reads must resume while the faults last, if enough nodes can work together. They may wait for an
+//!   absent member only if their segment files leave room for an acknowledged write that none of them has (F17).
+//!   A torn log's end counts as unknown after a second start, and a recorded absence is required only after a single fault.
+//! - When a turn's faults end, the cluster must recover without an operator, unless one had started a promotion.
+//! - With etcd, no operator ever helps. A single fault of one host or link may stop writes for at most `etcd_ttl` plus
+//!   3 s of virtual time, 2 s after a kill, or 8 s with a slow disk. A fault on one RO must cause no failover.
+//! - At the default duration of read leases, and if commits do not need every RO, a failed holder must pause writes once,
+//!   for at most 200 ms of virtual time.
+//! - Writes must continue while an embedded replica fails, and its local reads must resume after each turn.
+//! - With retention, no entry within its limits and no acknowledged policy may be missing. After recovery, every node must
+//!   have exactly those entries. Ages are checked until a wall clock jumps.
+//! - After a rollback of all nodes, other entries take the abandoned branch's seqnos and LSNs, and every node must serve those.
+//! - Drills, moves and restores follow the last turn. The new cluster must serve without an operator, with the backup's data,
+//!   the same commit mode and no new problem in its status, and must then fail over. Neither a drill's nodes nor its
+//!   clients may connect to the original. One more turn follows.
 //!
 //! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
 //! data.
 //!
 //! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, TLS, etcd's
-//! own elections, etcd with `local`, liveness that depends on a full disk, clock drift, and power loss on an RO
+//! own elections, etcd with `local`, liveness that depends on a full disk, clock drift, graceful stops, faults during a
+//! drill, move or restore, restores to a time or with `--salvage`, and power loss on an RO
 //! that holds the only other copy of a `received` or `applied` commit.
 //!
 //! # Why a simulated kernel

@@ -3,155 +3,201 @@
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
-use std::process::Command;
+use std::process::{Command, Output};
 
 use headwater_harness::accidents::Accident;
 use headwater_harness::cluster::report_skipped;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-/// The accidents that only seeds from 6000 on inject.
-const RECONFIGURATIONS: [&str; 2] = ["non-voter", "commit-mode-change"];
-
-/// Runs `simulate`. Returns whether it succeeded, and its output.
-fn simulate(args: &[&str]) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
-    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+/// Runs `simulate` with these space-separated arguments.
+fn simulate(args: &str) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_simulate")).args(args.split(' ')).output().unwrap()
 }
 
-/// Runs 40 seeds, or the number in the environment variable `SEEDS`.
+/// Asserts that every seed passes. Returns the report of a campaign, or the outcome of a single seed.
+fn passes(args: &str) -> Value {
+    let output = simulate(args);
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "simulate {args}: {stdout}{}", String::from_utf8_lossy(&output.stderr));
+    println!("{stdout}");
+    serde_json::from_str(stdout.lines().last().unwrap()).unwrap()
+}
+
+#[track_caller]
+fn assert_injected(report: &Value, faults: &[&str]) {
+    for fault in faults {
+        assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}");
+    }
+}
+
+#[track_caller]
+fn assert_rw_changed(report: &Value) {
+    assert!(["promotions", "failovers"].iter().any(|count| report[count] != 0), "no RW changed");
+}
+
+/// Runs 40 seeds, or the number in the environment variable `SEEDS`. Each draws its features.
 #[test]
 fn clusters_stay_linearizable_and_recover_from_faults() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "40".into());
-    let (is_right, said) = simulate(&["--first", "1", "--seeds", &seeds, "--turns", "3", "--accidents", "1"]);
-    println!("{said}");
-    assert!(is_right, "{said}");
-    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    let report = passes(&format!("--first 1 --seeds {seeds} --turns 3 --accidents 1"));
     let count = |field: &str| report[field].as_u64().unwrap();
-    assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases: {said}");
-    assert!(count("seeds_with_cold_reads") * 4 >= count("seeds"), "too few seeds read history files: {said}");
-    for (_, accident) in Accident::ALL.iter().filter(|(_, name)| !RECONFIGURATIONS.contains(name)) {
-        assert!(report["faults"][accident].as_u64() > Some(0), "no seed injected {accident}: {said}");
-    }
-    assert!(count("liveness_checks") >= count("seeds") / 2, "too few turns checked liveness: {said}");
-    assert!(count("failovers") >= count("seeds") / 10, "too few failovers: {said}");
-    assert!(!report["outage_ms_max"].as_object().unwrap().is_empty(), "no seed timed an outage: {said}");
-    for fault in ["one-way-cut", "slow-disk", "full-disk", "killed-between-file-operations", "etcd-frozen"] {
-        assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
-    }
-    assert!(report["faults"]["format-upgrade"].as_u64() > Some(0), "no seed upgraded its format: {said}");
+    assert_eq!(report["never_drawn"], json!([]));
+    assert!(count("seeds_with_lease_reads") * 3 >= count("seeds"), "too few seeds used read leases");
+    assert!(count("seeds_with_cold_reads") * 4 >= count("seeds"), "too few seeds read history files");
+    assert!(count("liveness_checks") >= count("seeds") / 2, "too few turns checked liveness");
+    assert!(count("failovers") >= count("seeds") / 10, "too few failovers");
+    assert!(!report["outage_ms_max"].as_object().unwrap().is_empty(), "no seed timed an outage");
+    assert_injected(&report, &Vec::from_iter(Accident::ALL.iter().map(|(_, name)| *name)));
+    assert_injected(&report, &["one-way-cut", "slow-disk", "full-disk", "killed-between-file-operations"]);
+    assert_injected(&report, &["etcd-frozen", "format-upgrade", "move-with-new-names"]);
+    assert_injected(&report, &["rolled-back-file", "restored-directory"]);
     for (name, count) in report["atomic"].as_object().unwrap() {
-        assert_eq!(count.as_u64() > Some(0), name != "unsettled", "atomic workload, {name}: {said}");
+        assert_eq!(count.as_u64() > Some(0), name != "unsettled", "atomic workload, {name}");
     }
     for fault in ["frozen", "killed"] {
-        assert!(report["write_pause_ms_max"][fault].is_u64(), "no seed timed a {fault} holder: {said}");
+        assert!(report["write_pause_ms_max"][fault].is_u64(), "no seed timed a {fault} holder");
     }
 }
 
 /// Three seeds cover the links, and four turns cover the application's faults.
 #[test]
 fn embedded_replicas_are_never_stale() {
-    let (is_right, said) = simulate(&["--first", "102", "--seeds", "3", "--turns", "4", "--accidents", "0"]);
-    println!("{said}");
-    assert!(is_right, "{said}");
-    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
-    assert!(["promotions", "failovers"].iter().any(|count| report[count] != 0), "no RW changed: {said}");
+    let report = passes("--first 102 --seeds 3 --turns 4 --accidents 0 --features embedded,views");
+    assert_rw_changed(&report);
     for link in ["shm", "tcp", "lease"] {
-        assert!(report["embedded_reads"][link].as_u64() >= Some(30), "too few {link} reads: {said}");
-        for fault in ["killed", "frozen", "cut"].map(|fault| format!("embedded-{link}-{fault}")) {
-            assert!(report["faults"][&fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+        assert!(report["embedded_reads"][link].as_u64() >= Some(30), "too few {link} reads");
+        for fault in ["killed", "frozen", "cut"] {
+            assert_injected(&report, &[&format!("embedded-{link}-{fault}")]);
         }
     }
 }
 
-/// The second seed uses etcd, and starts in an older log format.
+/// The accident of this seed replaces the RW.
 #[test]
 fn retention_keeps_exactly_the_entries_within_its_limits() {
-    let (is_right, said) = simulate(&["--first", "2012", "--seeds", "2", "--turns", "3", "--accidents", "1"]);
-    println!("{said}");
-    assert!(is_right, "{said}");
-    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
-    assert!(["promotions", "failovers"].iter().any(|count| report[count] != 0), "no RW changed: {said}");
-    for count in ["seeds_with_retention", "seeds_with_cold_reads"] {
-        assert_eq!(report[count], report["seeds"], "{count}: {said}");
+    for features in ["eviction,retention", "eviction,retention,etcd,format-upgrade"] {
+        let outcome =
+            passes(&format!("--seed 7 --turns 3 --accidents 1 --commit flushed:1 --features {features}"));
+        assert_rw_changed(&outcome);
+        for count in ["retention_removed", "cold_bytes"] {
+            assert!(outcome[count].as_u64() > Some(0), "{count}");
+        }
     }
 }
 
 /// No node of this seed keeps a full copy, and its accident wipes the RW's disk. Every third turn prunes.
 #[test]
 fn offloaded_entries_survive_faults_and_a_prune() {
-    let args = ["--seed", "3001", "--turns", "3", "--accidents", "1"];
-    let (is_right, said) = simulate(&args);
-    assert!(is_right, "{said}");
-    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
-    for count in [&outcome["archive_read_bytes"], &outcome["faults"]["prune"], &outcome["promotions"]] {
-        assert!(count.as_u64() > Some(0), "{said}");
-    }
+    let outcome = passes("--seed 4 --turns 3 --accidents 1 --features eviction,archive,offload");
+    assert_injected(&outcome, &["prune", "wiped-rw"]);
+    assert_rw_changed(&outcome);
+    assert!(outcome["archive_read_bytes"].as_u64() > Some(0));
 }
 
 /// The first two turns run while the archive has the abandoned branch.
 #[test]
 fn a_cluster_that_was_rolled_back_never_reads_the_abandoned_branch() {
-    let (is_right, said) = simulate(&["--seed", "4040", "--turns", "3", "--accidents", "0"]);
-    assert!(is_right, "{said}");
-    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
-    for count in [&outcome["archive_read_bytes"], &outcome["faults"]["cluster-rollback"]] {
-        assert!(count.as_u64() > Some(0), "{said}");
+    let outcome =
+        passes("--seed 1 --turns 3 --accidents 0 --features eviction,archive,offload,cluster-rollback");
+    assert_injected(&outcome, &["cluster-rollback"]);
+    assert!(outcome["archive_read_bytes"].as_u64() > Some(0));
+}
+
+#[test]
+fn non_voters_and_mode_changes_cost_no_write() {
+    for features in ["peers", "etcd"] {
+        let report = passes(&format!("--first 9 --seeds 2 --turns 1 --accidents 1 --features {features}"));
+        assert_injected(&report, &["non-voter", "commit-mode-change"]);
     }
+}
+
+#[test]
+fn idle_shards_keep_their_heads_and_names_are_reused_and_erased() {
+    let outcome =
+        passes("--seed 1 --turns 3 --accidents 0 --features eviction,retention,idle-shards,name-reuse");
+    assert!(outcome["idle_shards"].as_u64() > Some(100));
+    assert!(outcome["reused_names"].as_u64() > Some(3));
+}
+
+#[test]
+fn a_restored_cluster_serves_in_its_commit_mode() {
+    let report =
+        passes("--first 8 --seeds 3 --turns 0 --accidents 0 --commit flushed:1 --features archive,restore");
+    assert_injected(
+        &report,
+        &["restore-from-archive", "restore-from-archive-at-lsn", "restore-from-directory"],
+    );
+}
+
+#[test]
+fn a_drill_never_contacts_its_original() {
+    let report = passes("--first 1 --seeds 3 --turns 0 --accidents 0 --commit flushed:1 --features drill");
+    assert_injected(&report, &["drill-from-all-disks", "drill-from-directory"]);
+}
+
+#[test]
+fn a_moved_cluster_reports_no_loss_although_its_ros_confirm_from_memory() {
+    let report = passes("--first 1 --seeds 2 --turns 0 --accidents 0 --commit received:1 --features move");
+    assert_injected(&report, &["move-from-all-disks"]);
+}
+
+#[test]
+fn two_nodes_rarely_have_to_wait_for_the_third_after_a_power_loss() {
+    let faults = "--faults blackout-then-one-is-down,blackout-while-one-is-down";
+    let report = passes(&format!(
+        "--first 1 --seeds 2 --turns 4 --accidents 0 --commit flushed:1 {faults} --features"
+    ));
+    let count = |field: &str| report[field].as_u64().unwrap();
+    assert!(count("justified_waits") * 3 < count("liveness_checks"));
 }
 
 #[test]
 fn damaged_nodes_and_archives_cost_no_write() {
-    let (is_right, said) = simulate(&["--first", "5000", "--seeds", "4", "--turns", "2", "--accidents", "0"]);
-    assert!(is_right, "{said}");
-    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
-    for fault in ["damaged-nodes-2", "damaged-archive", "rolled-back-file", "restored-directory"] {
-        assert!(report["faults"][fault].as_u64() > Some(0), "no seed injected {fault}: {said}");
+    let outcome = passes(
+        "--seed 3 --turns 2 --accidents 0 --commit flushed:2 --features eviction,archive,offload,damage",
+    );
+    assert_injected(&outcome, &["damaged-nodes-2", "damaged-archive"]);
+}
+
+#[test]
+fn features_that_are_not_possible_together_are_refused() {
+    for (args, cause) in [
+        ("--features offload,archive", "`offload` needs `eviction`"),
+        ("--features quota,eviction", "`eviction` cannot run with `quota`"),
+        ("--features damage --commit local", "`damage` needs a commit mode that waits for an RO"),
+        ("--commit flushed:3", "needs more than the two simulated ROs"),
+    ] {
+        let output = simulate(&format!("--seed 1 {args}"));
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
     }
-}
-
-/// One seed of each pair uses etcd.
-#[test]
-fn non_voters_and_mode_changes_cost_no_write() {
-    for first in ["6004", "6015"] {
-        let (is_right, said) =
-            simulate(&["--first", first, "--seeds", "2", "--turns", "1", "--accidents", "1"]);
-        assert!(is_right, "{said}");
-        let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
-        for accident in RECONFIGURATIONS {
-            assert_eq!(report["faults"][accident], 1, "{accident}: {said}");
-        }
-    }
-}
-
-#[test]
-fn idle_shards_keep_their_heads_through_faults() {
-    let (is_right, said) = simulate(&["--seed", "7004", "--turns", "3", "--accidents", "0"]);
-    assert!(is_right, "{said}");
-    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
-    assert!(outcome["idle_shards"].as_u64() > Some(100), "{said}");
-}
-
-#[test]
-fn names_are_reused_and_entries_erased_through_faults() {
-    let (is_right, said) = simulate(&["--seed", "8005", "--turns", "3", "--accidents", "0"]);
-    assert!(is_right, "{said}");
-    let outcome: serde_json::Value = serde_json::from_str(&said).unwrap();
-    assert!(outcome["reused_names"].as_u64() > Some(3), "{said}");
 }
 
 /// A seed repeats every system call, also with `--log`.
 #[test]
 fn a_seed_replays_exactly() {
-    // The first seed uses etcd. Odd seeds use read leases, and multiples of 7 a memory quota.
-    // Both have an embedded replica: the first over shm, the second with a read lease.
-    for seed in ["1000", "1029"] {
-        let (args, log) =
-            (["--seed", seed, "--turns", "2", "--accidents", "1"], NamedTempFile::new().unwrap());
-        let first = simulate(&args).1;
-        assert!(first.contains("digest"), "{first}");
-        assert_eq!(first, simulate(&[&args[..], &["--log", log.path().to_str().unwrap()]].concat()).1);
+    // The first seed's embedded replica uses shm, and the second's has a read lease.
+    for seed in
+        ["1000 --features etcd,eviction,embedded,views", "1029 --features read-leases,quota,embedded,views"]
+    {
+        let args = format!("--turns 2 --accidents 1 --seed {seed}");
+        let log = NamedTempFile::new().unwrap();
+        let first = passes(&args);
+        assert!(first["digest"].is_string());
+        assert_eq!(first, passes(&format!("{args} --log {}", log.path().display())));
         assert!(std::fs::read_to_string(log).unwrap().contains("cluster recovered"));
     }
+}
+
+/// The command that a failed seed prints names its features.
+#[test]
+fn a_seed_runs_the_same_with_its_drawn_features_named() {
+    let args = "--seed 4 --turns 0 --accidents 0";
+    let drawn = passes(args);
+    let features: Vec<String> = serde_json::from_value(drawn["features"].clone()).unwrap();
+    let commit = drawn["commit"].as_str().unwrap().replace(' ', ":");
+    assert_eq!(drawn, passes(&format!("{args} --commit {commit} --features {}", features.join(","))));
 }
 
 /// In a new PID namespace, thread ids are small enough to equal a doorbell's count.
@@ -165,7 +211,7 @@ fn a_seed_does_not_depend_on_thread_ids() {
     if !unshare("true").status().is_ok_and(|status| status.success()) {
         return report_skipped("this user cannot create namespaces");
     }
-    let args = ["--seed", "2", "--turns", "2", "--accidents", "1"];
-    let inside = unshare(env!("CARGO_BIN_EXE_simulate")).args(args).output().unwrap();
-    assert_eq!(simulate(&args), (true, String::from_utf8(inside.stdout).unwrap()));
+    let args = "--seed 2 --turns 2 --accidents 1 --features";
+    let inside = unshare(env!("CARGO_BIN_EXE_simulate")).args(args.split(' ')).output().unwrap();
+    assert_eq!(passes(args), serde_json::from_slice::<Value>(&inside.stdout).unwrap());
 }

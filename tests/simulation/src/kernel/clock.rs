@@ -10,7 +10,7 @@ static NOW: AtomicU64 = AtomicU64::new(0);
 /// The offset of each host's wall clock, in ns.
 static OFF_BY: [AtomicI64; HOSTS_MAX] = [const { AtomicI64::new(0) }; HOSTS_MAX];
 /// The maximum number of hosts.
-pub(crate) const HOSTS_MAX: usize = 16;
+pub(crate) const HOSTS_MAX: usize = 17;
 /// The wall clock time at the start of the simulation: 2026-01-01.
 const BEGINNING: u64 = 1_767_225_600 * 1_000_000_000;
 /// The uptime of host 0 at the start of the simulation, so that monotonic clocks do not start at 0.

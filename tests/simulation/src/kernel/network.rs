@@ -5,7 +5,7 @@
 //! destination's socket at its arrival time.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use fastrand::Rng;
@@ -36,10 +36,18 @@ pub(crate) struct Network {
     /// Scratch space for reading from a wire.
     buffer: Vec<u8>,
     pub(crate) links: Links,
+    pub(crate) contacts: BTreeSet<Contact>,
     /// The packet latency in ns: the minimum, and the maximum random addition. A retransmission adds more.
     latency: (u64, u64),
     /// Whether an occasional packet is lost and retransmitted.
     pub(crate) loses_packets: bool,
+}
+
+/// An attempt of one host to connect to another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Contact {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -135,6 +143,7 @@ impl Network {
             port: PORTS_FROM,
             buffer: vec![0; 64 << 10],
             links: Links::default(),
+            contacts: BTreeSet::new(),
             latency,
             loses_packets: true,
         }
@@ -277,6 +286,7 @@ impl World {
     /// Starts to connect. [`World::connected`] reports the result.
     pub(crate) fn connect(&mut self, fd: c_int, to: SocketAddrV4) -> isize {
         let Some(socket) = self.network.socket(fd) else { return -libc::ENOTSOCK as isize };
+        self.network.contacts.insert(Contact { from: clock::host(), to: host_of(*to.ip()) });
         let port = self.network.next_port();
         let until = clock::now() + CONNECT_MAX;
         let at = clock::now() + self.latency();

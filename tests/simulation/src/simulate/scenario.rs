@@ -4,6 +4,7 @@ mod accidents;
 mod application;
 mod cluster_rollback;
 mod damage;
+mod doubt;
 mod eviction;
 mod faults;
 mod format_upgrade;
@@ -11,19 +12,19 @@ mod idle;
 mod reuse;
 mod workload;
 mod liveness;
+mod procedures;
 mod read_leases;
 mod retention;
+mod settings;
 mod shared_storage;
+mod site;
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use headwater_client::{Connection, Promotion};
+use headwater_client::Promotion;
 use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::cluster::{LeaseReadTally, Node, eventually};
 use headwater_harness::health::{self, Unhealthy};
@@ -31,26 +32,30 @@ use headwater_harness::history::History;
 use headwater_harness::load::Load;
 use headwater_harness::load::atomic::audit;
 use headwater_harness::snapshot::{Snapshot, snapshot};
+use headwater_protocol::Consistency;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{CommitMode, Consistency};
 use headwater_server::{Program, run_with};
-use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, JoinSet};
 use tracing::info;
 
 use self::application::Application;
+use self::doubt::Evidence;
+pub(super) use self::faults::Fault;
 use self::read_leases::ReadLeases;
+use self::site::Site;
+use super::features::{Feature, Features};
+use super::outcome::Outcome;
 use super::{Plan, etcd};
 use crate::kernel::{self, Faults, ProcessState};
 
 /// The number of nodes. Each has its own host, and the clients share another.
 const NODES: usize = 3;
 /// The permanent nodes and one clone.
-pub(crate) const NODES_MAX: usize = NODES + 1;
+const NODES_MAX: usize = NODES + 1;
 /// The clients' host.
 const CLIENTS: usize = 0;
-/// The host of etcd.
-const ETCD: usize = NODES_MAX + 1;
+/// The host of the application with an embedded replica.
+const APPLICATION: usize = 1;
 /// The number of shards that the clients write.
 const SHARDS: usize = 3;
 /// The timeout for a cluster without faults to become healthy, and for reading a node's contents.
@@ -61,65 +66,21 @@ const LEASE: Duration = Duration::from_millis(100);
 /// Short, because simulated time costs CPU time.
 const ETCD_TTL: Duration = Duration::from_secs(2);
 
-/// Seeds that end in these digits use etcd.
-const ETCD_DIGITS: [u64; 4] = [0, 3, 5, 8];
-/// One seed in this many has a memory quota, and a client that keeps filling it.
-const SEEDS_PER_QUOTA: u64 = 7;
-/// Above what the other clients keep.
-const MEMORY_QUOTA: &str = "768KiB";
-
-/// The result of one seed.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Outcome {
-    pub(crate) seed: u64,
-    pub(crate) commit: String,
-    pub(crate) faults: BTreeMap<String, u32>,
-    pub(crate) committed: usize,
-    pub(crate) strong_reads: usize,
-    /// The counts of the atomic workload, by name.
-    pub(crate) atomic: BTreeMap<String, u64>,
-    /// A lower bound on the strong reads served under a read lease.
-    pub(crate) lease_reads: u64,
-    /// A lower bound on the reads that the embedded replica served itself, by its link when they were counted.
-    pub(crate) embedded_reads: BTreeMap<String, u64>,
-    /// How long a failed lease holder paused writes, by fault. Empty unless the seed measures it.
-    pub(crate) write_pause_ms: BTreeMap<String, u64>,
-    /// A lower bound on the bytes that nodes read from history files.
-    pub(crate) cold_bytes: u64,
-    /// The idle shards of all nodes at the end.
-    pub(crate) idle_shards: u64,
-    /// How often a name was reused after its tombstone had expired.
-    pub(crate) reused_names: u64,
-    /// The bytes of offloaded history files that the nodes read for one final scan each.
-    pub(crate) archive_read_bytes: u64,
-    /// The entries that retention removed while faults were being injected.
-    pub(crate) retention_removed: u64,
-    pub(crate) promotions: u32,
-    /// The turns after which another node was the RW, without an operator's command.
-    pub(crate) failovers: u32,
-    /// The turns in which writes had to resume while the faults lasted.
-    pub(crate) liveness_checks: u32,
-    /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
-    pub(crate) outage_ms: BTreeMap<String, u64>,
-    /// The violations that were found. Empty if the seed passed.
-    pub(crate) wrong: Vec<String>,
-    /// The simulated duration.
-    pub(crate) seconds: f64,
-    pub(crate) calls: u64,
-    /// The same for every run of the seed.
-    pub(crate) digest: String,
-}
-
 struct Cluster {
     chance: Rng,
-    commit: CommitMode,
+    features: Features,
+    site: Site,
+    /// The faults that turns draw from; all of them if it is empty.
+    named_faults: Vec<Fault>,
     nodes: Vec<Node>,
     /// The transport that each node uses while it is an RO.
     transports: [&'static str; NODES],
     read_leases: ReadLeases,
     lease_reads: LeaseReadTally,
     application: Option<Application>,
-    has_retention: bool,
+    /// Whether the process that starts next creates the cluster.
+    is_bootstrapping: bool,
+    evidence: [Evidence; NODES_MAX],
     spare_is_voter: bool,
     /// The archive's directories of a branch that was rolled back.
     abandoned: Vec<PathBuf>,
@@ -140,16 +101,18 @@ struct Cluster {
 }
 
 /// Runs the scenario of one seed.
-pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
+pub(super) async fn run(seed: u64, features: Features, plan: &Plan) -> Outcome {
     let history: Arc<History> = Arc::default();
-    let mut cluster = Cluster::new(seed, &history);
-    if cluster.evicts() {
+    let site = Site::original(&features);
+    let mut cluster = Cluster::new(seed, features, site, &history);
+    cluster.named_faults.clone_from(&plan.faults);
+    if cluster.has(Feature::Eviction) {
         history.expect_eviction();
     }
     let load = Load::new(history.clone(), SHARDS);
     let run_result = cluster.run_workload(load, plan).await;
     let (counts, violations) = history.check();
-    let quarantined = Vec::from_iter((0..NODES_MAX).flat_map(|node| cluster.wrongly_quarantined(node)));
+    cluster.check_quarantines();
     let wrong = &mut cluster.outcome.wrong;
     wrong.extend(violations.first().map(|first| history.case(first).to_string()));
     let (atomic, violations) = history.check_atomic();
@@ -158,7 +121,6 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
         wrong.push(format!("the outcome of a write stayed unknown: {atomic:?}"));
     }
     wrong.extend(run_result.err());
-    wrong.extend(quarantined);
     (cluster.outcome.committed, cluster.outcome.strong_reads) = (counts.committed, counts.strong_reads);
     let atomic = serde_json::to_value(atomic).and_then(serde_json::from_value);
     cluster.outcome.faults.insert("killed-between-file-operations".into(), kernel::file_operation_kills());
@@ -167,61 +129,36 @@ pub(super) async fn run(seed: u64, plan: Plan) -> Outcome {
 }
 
 impl Cluster {
-    fn new(seed: u64, history: &Arc<History>) -> Cluster {
+    fn new(seed: u64, features: Features, site: Site, history: &Arc<History>) -> Cluster {
         let mut chance = Rng::with_seed(seed ^ 0x5eed);
-        let ros = chance.u8(1..NODES as u8);
-        let modes = [
-            CommitMode::Local,
-            CommitMode::Received(ros),
-            CommitMode::Flushed(ros),
-            CommitMode::Applied(ros),
-        ];
-        // With `local`, an automatic failover may lose writes.
-        let commit = modes[chance.usize(usize::from(uses_etcd(seed))..modes.len())];
-        let commit = damage::commit_mode(seed, commit, &mut chance);
         let outcome = Outcome {
             seed,
-            commit: commit.to_string(),
-            faults: BTreeMap::new(),
-            committed: 0,
-            strong_reads: 0,
-            atomic: BTreeMap::new(),
-            lease_reads: 0,
-            embedded_reads: BTreeMap::new(),
-            write_pause_ms: BTreeMap::new(),
-            cold_bytes: 0,
-            idle_shards: 0,
-            reused_names: 0,
-            archive_read_bytes: 0,
-            retention_removed: 0,
-            promotions: 0,
-            failovers: 0,
-            liveness_checks: 0,
-            outage_ms: BTreeMap::new(),
-            wrong: Vec::new(),
-            seconds: 0.0,
-            calls: 0,
-            digest: String::new(),
+            commit: features.commit.to_string(),
+            features: features.iter().map(|feature| feature.to_string()).collect(),
+            ..Outcome::default()
         };
-        let mut nodes: Vec<Node> = (0..NODES).map(|node| Node::elsewhere(&address(node))).collect();
-        for node in &mut nodes {
-            node.record_in(history);
-        }
-        let read_leases = ReadLeases::draw(seed);
+        let read_leases = if features.has(Feature::ReadLeases) {
+            ReadLeases::draw(&mut chance)
+        } else {
+            ReadLeases::default()
+        };
         // No partition breaks a shared memory link.
-        let is_all_tcp = uses_etcd(seed) && chance.u32(..4) > 0;
+        let is_all_tcp = features.has(Feature::Etcd) && chance.u32(..4) > 0;
         let transports = read_leases
             .requested
             .map(|holds| if chance.bool() || holds || is_all_tcp { "tcp" } else { "shm" });
         Cluster {
             chance,
-            commit,
-            nodes,
+            features,
+            nodes: nodes_at(&site, history),
+            site,
+            named_faults: Vec::new(),
             transports,
             read_leases,
             lease_reads: LeaseReadTally::default(),
             application: None,
-            has_retention: false,
+            is_bootstrapping: false,
+            evidence: Default::default(),
             spare_is_voter: true,
             abandoned: Vec::new(),
             processes: vec![0; NODES_MAX],
@@ -235,22 +172,22 @@ impl Cluster {
         }
     }
 
-    async fn run_workload(&mut self, mut load: Load, plan: Plan) -> Result<(), String> {
-        let seed = self.outcome.seed;
-        self.has_retention = self.uses_retention(plan);
-        if uses_etcd(seed) {
+    async fn run_workload(&mut self, mut load: Load, plan: &Plan) -> Result<(), String> {
+        let uses_etcd = self.has(Feature::Etcd);
+        if uses_etcd {
             self.start_etcd();
         }
-        if self.offloads() {
+        if self.has(Feature::Archive) {
             std::fs::create_dir(shared_storage::ARCHIVE).expect("cannot create a directory");
         }
         // Faults last for several TTLs with etcd, so its clients pause for longer.
-        let ms = |ms| Duration::from_millis(ms) * if uses_etcd(seed) { 5 } else { 1 };
+        let ms = |ms| Duration::from_millis(ms) * if uses_etcd { 5 } else { 1 };
         for node in 0..NODES {
+            self.is_bootstrapping = node == 0;
             self.spawn(node);
         }
         self.heal().await?;
-        if self.rolls_back() {
+        if self.has(Feature::ClusterRollback) {
             self.roll_back_cluster().await?;
         } else {
             self.check_write_pause().await?;
@@ -267,23 +204,29 @@ impl Cluster {
             load.reader(node).await;
             load.reader_of(node, Consistency::Eventual).await;
         }
-        if self.offloads() {
+        if self.has(Feature::Offload) {
             load.slow_shard(&nodes).await;
         }
         load.pace(ms(40));
         load.atomic_clients(&nodes, self.outcome.seed).await;
-        if self.has_quota() {
+        if self.has(Feature::Quota) {
             load.quota_filler(&nodes, self.outcome.seed).await;
             // Faults could otherwise keep a short run from ever reaching the quota.
             let refused = async || (load.history().atomic_counts().over_quota > 0).then_some(());
             eventually("the memory quota refuses a commit", refused).await;
         }
+        if self.has(Feature::Views) {
+            load.view_reader(&nodes, self.outcome.seed, |_| None).await;
+        }
         self.start_application(&mut load).await?;
         let mut upgrade = self.start_format_upgrade();
-        let retention = self.has_retention.then(|| retention::start(self.client()));
-        let idle =
-            if self.has_idle_shards() { Some(self.start_idle_shards(self.client()).await?) } else { None };
-        let reuse = self.reuses_names().then(|| reuse::start(self.client()));
+        let retention = self.has(Feature::Retention).then(|| retention::start(self.client()));
+        let idle = if self.has(Feature::IdleShards) {
+            Some(self.start_idle_shards(self.client()).await?)
+        } else {
+            None
+        };
+        let reuse = self.has(Feature::NameReuse).then(|| reuse::start(self.client()));
         let run_result = self.inject_faults(&load, plan).await;
         let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
         drop(upgrade);
@@ -291,10 +234,10 @@ impl Cluster {
         let history = load.stop().await;
         run_result?;
         let counts = history.atomic_counts();
-        if (is_upgraded || !self.starts_in_older_format()) && has_commits && counts.feed_changes == 0 {
+        if (is_upgraded || !self.has(Feature::FormatUpgrade)) && has_commits && counts.feed_changes == 0 {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
-        self.heal_until_stable().await?;
+        self.heal_until_stable(Recovery::PATIENT).await?;
         if let Some(workload) = reuse {
             self.outcome.reused_names = workload.finish().await?;
         }
@@ -306,23 +249,24 @@ impl Cluster {
             None => retention::Model::default(),
         };
         self.outcome.retention_removed = retained.removed_during_faults;
-        if self.offloads() {
+        if self.has(Feature::Offload) {
             self.check_shared_storage().await?;
         }
-        if self.rolls_back() {
+        if self.has(Feature::ClusterRollback) {
             self.check_branch().await?;
         }
-        self.verify(&history, &retained).await?;
+        retained.verify(&self.verify(&history).await?)?;
         self.check_history_files().await?;
-        self.check_format(is_upgraded).await
+        self.check_format(is_upgraded).await?;
+        self.follow_procedures(&history).await
     }
 
     /// Alternates between turns of faults and accidents.
-    async fn inject_faults(&mut self, load: &Load, plan: Plan) -> Result<(), String> {
+    async fn inject_faults(&mut self, load: &Load, plan: &Plan) -> Result<(), String> {
         for turn in 0..plan.turns.max(plan.accidents) {
             self.rest(0..200).await;
             self.sample_lease_reads().await;
-            if self.offloads() && turn % 3 == 2 {
+            if self.has(Feature::Archive) && turn % 3 == 2 {
                 self.prune().await?;
             }
             if turn < plan.turns {
@@ -330,9 +274,9 @@ impl Cluster {
                 load.writes(10).await;
                 self.recover_application(load).await?;
             }
-            if self.damages_files() {
+            if self.has(Feature::Damage) {
                 self.damage_nodes(load).await?;
-                if self.offloads() {
+                if self.has(Feature::Archive) {
                     self.damage_archive().await?;
                 }
                 load.writes(10).await;
@@ -351,8 +295,13 @@ impl Cluster {
         self.heal().await.map(drop)
     }
 
-    fn has_quota(&self) -> bool {
-        self.outcome.seed.is_multiple_of(SEEDS_PER_QUOTA)
+    fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
+    /// Counts a fault or a procedure for the report.
+    fn count(&mut self, name: &str) {
+        *self.outcome.faults.entry(name.into()).or_default() += 1;
     }
 
     async fn rest(&mut self, ms: std::ops::Range<u64>) {
@@ -363,71 +312,12 @@ impl Cluster {
     fn spawn(&mut self, node: usize) {
         // Node 0 bootstrapped the cluster. It always restarts as `rw-node`, whatever its current role.
         let program = if node == 0 { Program::Rw } else { Program::Ro };
-        let disk = kernel::disk(host(node));
-        let mut args: Vec<OsString> = vec!["node".into()];
-        let mut set = |flag: &str, value: String| args.extend([format!("--{flag}").into(), value.into()]);
-        set("name", self.name(node));
-        set("listen", address(node));
-        set("pg-listen", "off".into());
-        set("http-listen", "off".into());
-        set("data-dir", disk.join("data").display().to_string());
-        if program == Program::Ro {
-            // Any other node works as the seed address, because an RO redirects to the RW.
-            set("rw", address((node + 1) % NODES));
-        } else {
-            set("peers", (1..NODES).map(address).collect::<Vec<_>>().join(","));
-        }
-        if node == NODES && !self.spare_is_voter {
-            set("voter", "off".into());
-        }
-        // A clone has the settings of node 0.
-        let like = node % NODES;
-        set("transport", self.transports[like].into());
-        set("ring-bytes", "64KiB".into());
-        set("entry-bytes-max", "8KiB".into());
-        set("page-entries", "4".into());
-        set("segment-bytes", "64KiB".into());
-        set("checkpoint-bytes", "128KiB".into());
-        set("log-keep-bytes", "256KiB".into());
-        set("scrub-every", "2s".into());
-        set("lease", format!("{}ms", LEASE.as_millis()));
-        set("commit", self.commit.to_string());
-        if self.etcd.is_some() {
-            set("etcd", etcd_address().to_string());
-            set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
-        }
-        if self.starts_in_older_format() && self.processes.iter().all(|process| *process == 0) {
-            set("log-format-max", "2".into());
-        }
-        set("evict-above", self.evict_above(like).into());
-        if self.offloads() {
-            set("archive", shared_storage::ARCHIVE.into());
-            set("archive-every", shared_storage::ARCHIVE_EVERY.into());
-            set("offload-above", self.offload_above(like).into());
-        }
-        if self.has_quota() {
-            set("memory-quota", MEMORY_QUOTA.into());
-        } else if self.has_idle_shards() {
-            set("memory-quota", idle::MEMORY_QUOTA.into());
-            // The disk has 4 GiB, so it counts as nearly full: checkpoints and compaction are early (W12).
-            set("disk-headroom", "4095MiB".into());
-        }
-        if self.outcome.seed >= application::FIRST_SEED {
-            set("embedded-read-leases", "on".into());
-        }
-        if self.has_retention {
-            set("retention-every", retention::EVERY.into());
-        }
-        if self.read_leases.requested[like] {
-            set("read-lease", "on".into());
-        }
-        if let Some(duration) = self.read_leases.durations[like] {
-            set("read-lease-duration", duration.into());
-        }
+        let args = self.arguments(node);
+        self.evidence[node].collect(&self.site.data_dir(node));
         self.may_end[node] = self.disks[node].is_full || self.disks[node].fails_to_flush;
         let error: Arc<OnceLock<String>> = Arc::default();
         self.errors[node] = error.clone();
-        self.processes[node] = kernel::start(host(node), move || {
+        self.processes[node] = kernel::start(self.site.host(node), move || {
             if let Err(why) = run_with(program, args) {
                 info!(%why, "node exited");
                 let _ = error.set(why);
@@ -439,7 +329,8 @@ impl Cluster {
     fn start_etcd(&mut self) {
         self.etcd.inspect(|etcd| kernel::kill(*etcd));
         let incarnation = self.etcd.map_or(0, |etcd| etcd as i64);
-        self.etcd = Some(kernel::start(ETCD, move || etcd::serve(etcd_address(), incarnation)));
+        let address = self.site.etcd_address();
+        self.etcd = Some(kernel::start(self.site.etcd_host, move || etcd::serve(address, incarnation)));
     }
 
     fn start_ended(&mut self) -> Result<(), String> {
@@ -500,15 +391,14 @@ impl Cluster {
 
     /// F17: without etcd, a restarted RW can take its role back from a healthy cluster. The final checks use single
     /// connections, which that switchover would close.
-    async fn heal_until_stable(&mut self) -> Result<(), String> {
+    async fn heal_until_stable(&mut self, recovery: Recovery) -> Result<usize, String> {
         /// Twice the interval at which that node checks whether it has caught up.
         const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
-        self.heal().await?;
         if self.etcd.is_none() {
+            self.heal_with(recovery).await?;
             tokio::time::sleep(SWITCH_BACK_MAX).await;
-            self.heal().await?;
         }
-        Ok(())
+        self.heal_with(recovery).await
     }
 
     async fn heal_with(&mut self, recovery: Recovery) -> Result<usize, String> {
@@ -523,6 +413,7 @@ impl Cluster {
                 Ok(rw) => {
                     info!("cluster recovered");
                     self.may_end = [false; NODES_MAX];
+                    self.evidence = Default::default();
                     while let Some(promoted) = self.promotions.try_join_next() {
                         self.count_promotion(promoted);
                     }
@@ -542,15 +433,19 @@ impl Cluster {
         }
     }
 
-    /// Checks that every node has all the data. The writers must have stopped.
-    async fn verify(&mut self, history: &Arc<History>, retained: &retention::Model) -> Result<(), String> {
+    /// All shards of a node, by strong reads.
+    async fn contents(&self, node: usize) -> Result<Snapshot, String> {
+        let node = &self.nodes[node];
+        let read = async { snapshot(&node.open(PATIENCE).await?, Consistency::Strong, PATIENCE).await };
+        read.await.map_err(|error| format!("cannot read the contents of {}: {error}", node.address()))
+    }
+
+    /// Checks that every node has all the data, and returns it. The writers must have stopped.
+    async fn verify(&mut self, history: &Arc<History>) -> Result<Snapshot, String> {
         let mut all: Vec<Snapshot> = Vec::new();
-        for node in &self.nodes {
-            let gives = |error| format!("cannot read the contents of {}: {error}", node.address());
-            audit(node).await.map_err(gives)?;
-            let connection = Connection::open(node.address(), PATIENCE).await.map_err(gives)?;
-            let connection = history.connection(connection, node.address());
-            all.push(snapshot(&connection, Consistency::Strong, PATIENCE).await.map_err(gives)?);
+        for (index, node) in self.nodes.iter().enumerate() {
+            audit(node).await.map_err(|error| format!("cannot audit {}: {error}", node.address()))?;
+            all.push(self.contents(index).await?);
         }
         for (node, held) in all.iter().enumerate() {
             if *held != all[0] {
@@ -560,23 +455,15 @@ impl Cluster {
         self.outcome
             .wrong
             .extend(history.lost_writes(&all[0]).into_iter().take(5).map(|lost| format!("lost: {lost}")));
-        retained.verify(&all[0])
+        Ok(all.swap_remove(0))
     }
 }
 
-fn uses_etcd(seed: u64) -> bool {
-    ETCD_DIGITS.contains(&(seed % 10))
-}
-
-fn etcd_address() -> SocketAddr {
-    (kernel::address_of(ETCD), 2379).into()
-}
-
-/// The host of a node.
-fn host(node: usize) -> usize {
-    node + 1
-}
-
-fn address(node: usize) -> String {
-    format!("{}:7600", kernel::address_of(host(node)))
+/// The permanent nodes, whose clients record their calls in `history`.
+fn nodes_at(site: &Site, history: &Arc<History>) -> Vec<Node> {
+    let mut nodes = Vec::from_iter((0..NODES).map(|node| Node::elsewhere(&site.address(node))));
+    for node in &mut nodes {
+        node.record_in(history);
+    }
+    nodes
 }

@@ -13,25 +13,38 @@ use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use tracing::info;
 
-use super::{Cluster, NODES, address, host};
+use super::{Cluster, NODES};
 use crate::kernel;
+use crate::simulate::features::Feature;
 
 /// Holds a snapshot until it becomes a host's disk.
 const SNAPSHOT: &str = "snapshot";
-/// Lower seeds have no non-voters or mode changes, the last two kinds. The mutants rely on their accidents.
-const RECONFIGURATION_SEED: u64 = 6000;
 
 impl Cluster {
     /// Injects an accident. Consecutive seeds start with consecutive kinds, so a short campaign covers them all.
     pub(super) async fn inject_accident(&mut self, load: &Load, is_first: bool) -> Result<(), String> {
         self.end_promotions().await;
-        let rw = self.heal().await?;
         let kind = if is_first { self.outcome.seed as usize } else { self.chance.usize(..) };
-        let kinds = Accident::ALL.len() - if self.outcome.seed < RECONFIGURATION_SEED { 2 } else { 0 };
-        let (accident, name) = Accident::ALL[kind % kinds];
+        let mut kinds = Accident::ALL.iter().cycle().skip(kind % Accident::ALL.len());
+        let &(accident, name) =
+            kinds.find(|(accident, _)| self.survives(*accident)).expect("the cycle is endless");
+        if accident == Accident::CommitModeChange {
+            // An RW refuses the command while it serves without the leader key.
+            tokio::time::sleep_until(self.key_restored_at.into()).await;
+        }
+        let rw = self.heal().await?;
         info!(name, rw, "injecting an accident");
-        *self.outcome.faults.entry(name.into()).or_default() += 1;
+        self.count(name);
         accident.inject(self, load, rw).await.map_err(|why| format!("{name}: {why}"))
+    }
+
+    /// With `local`, an accident suspends the load before it replaces the RW's disk. It cannot suspend other clients, or
+    /// the truncates of retention.
+    fn survives(&self, accident: Accident) -> bool {
+        let may_replace_rw_disk =
+            matches!(accident, Accident::RolledBackRw | Accident::WipedRw | Accident::WipedFirstNode);
+        let has_other_writers = self.has(Feature::Retention) || self.has(Feature::IdleShards);
+        !(may_replace_rw_disk && has_other_writers && self.features.commit == CommitMode::Local)
     }
 }
 
@@ -39,7 +52,7 @@ impl Testbed for Cluster {
     const LEASE: Duration = super::LEASE;
 
     fn commit(&self) -> CommitMode {
-        self.commit
+        self.features.commit
     }
 
     fn nodes(&self) -> &[Node] {
@@ -47,7 +60,7 @@ impl Testbed for Cluster {
     }
 
     fn name(&self, node: usize) -> String {
-        format!("n{node}")
+        format!("{}{node}", self.site.name_prefix)
     }
 
     fn client(&self) -> Client {
@@ -87,16 +100,16 @@ impl Testbed for Cluster {
 
     fn snapshot(&mut self, node: usize) -> io::Result<()> {
         let copy = if self.chance.u32(..4) == 0 { copy_all } else { snapshot_all };
-        kernel::outside(|| copy(&kernel::disk(host(node)), Path::new(SNAPSHOT)))
+        kernel::outside(|| copy(&self.site.disk(node), Path::new(SNAPSHOT)))
     }
 
     fn set_disk(&mut self, node: usize, disk: Disk) -> io::Result<()> {
         self.outcome.wrong.extend(self.wrongly_quarantined(node));
-        kernel::replace_disk(host(node), (disk == Disk::Snapshot).then_some(Path::new(SNAPSHOT)))
+        kernel::replace_disk(self.site.host(node), (disk == Disk::Snapshot).then_some(Path::new(SNAPSHOT)))
     }
 
     async fn add_spare(&mut self) -> usize {
-        self.nodes.push(Node::elsewhere(&address(NODES)));
+        self.nodes.push(Node::elsewhere(&self.site.address(NODES)));
         NODES
     }
 

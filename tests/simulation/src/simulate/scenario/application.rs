@@ -11,12 +11,11 @@ use headwater_harness::load::Load;
 use tracing::info;
 
 use super::faults::cut;
-use super::{Cluster, ETCD, NODES, PATIENCE, address, host};
+use super::site::Site;
+use super::{APPLICATION, Cluster, NODES, PATIENCE};
 use crate::kernel;
+use crate::simulate::features::Feature;
 
-/// Lower seeds have no application and no views. They cover the nodes alone, and the mutants rely on them.
-pub(super) const FIRST_SEED: u64 = 100;
-const HOST: usize = ETCD + 1;
 /// The freezes that last for one write, before the one that lasts for the turn.
 const SHORT_FREEZES: usize = 8;
 /// Each link's name in reports, its transport, and whether it has a read lease.
@@ -40,21 +39,26 @@ impl Cluster {
     /// Starts the seed's application, if it has one, and adds its readers to `load`.
     pub(super) async fn start_application(&mut self, load: &mut Load) -> Result<(), String> {
         let seed = self.outcome.seed;
-        if seed < FIRST_SEED {
+        if !self.has(Feature::Embedded) {
             return Ok(());
         }
-        load.view_reader(&Vec::from_iter(&self.nodes), seed, |_| None).await;
         let (name, transport, read_lease) = LINKS[seed as usize % LINKS.len()];
         let mut keep = ReplicaOptions::default();
         (keep.name, keep.transport, keep.read_lease) = (name.into(), transport, read_lease);
         keep.rdma = "off".into();
         keep.newest = (Rng::with_seed(seed).u32(..3) == 0).then_some(6);
-        let mut node = Node::elsewhere(&format!("{}:7600", kernel::address_of(HOST)));
+        let mut node = Node::elsewhere(&format!("{}:7600", kernel::address_of(APPLICATION)));
         load.application_readers(node.record_in(load.history()), seed);
-        let (process, turn) = (spawn(&node, &keep), seed / LINKS.len() as u64);
+        let (process, turn) = (spawn(&self.site, &node, &keep), seed / LINKS.len() as u64);
         self.application =
             Some(Application { node, keep, process, turn, is_killed: false, frozen: None, sampled: 0 });
         self.recover_application(load).await
+    }
+
+    pub(super) fn stop_application(&mut self) {
+        if let Some(application) = self.application.take() {
+            kernel::kill(application.process);
+        }
     }
 
     /// Injects the application's next fault, and checks that writes continue.
@@ -78,7 +82,7 @@ impl Cluster {
                 "frozen"
             }
             2 => {
-                cut(HOST, host(rw));
+                cut(APPLICATION, self.site.host(rw));
                 read_after_write(&writer, &reader, application.process).await;
                 "cut"
             }
@@ -109,7 +113,8 @@ impl Cluster {
             resume_with_reads(&connection, load, || kernel::set_paused(application.process, false)).await;
         }
         if std::mem::take(&mut application.is_killed) {
-            (application.process, application.sampled) = (spawn(&application.node, &application.keep), 0);
+            (application.process, application.sampled) =
+                (spawn(&self.site, &application.node, &application.keep), 0);
         }
         let status = until_local(&application.node, load).await?;
         let link =
@@ -133,8 +138,9 @@ async fn read_after_write(writer: &Client, reader: &Connection, process: usize) 
     let _ = tokio::join!(reader.head(&shard, Consistency::Strong, PATIENCE), resume);
 }
 
-fn spawn(node: &Node, keep: &ReplicaOptions) -> usize {
+fn spawn(site: &Site, node: &Node, keep: &ReplicaOptions) -> usize {
     let (listen, keep) = (node.address().to_owned(), keep.clone());
-    let options = Options { nodes: (0..NODES).map(address).collect(), ..Options::default() };
-    kernel::start(HOST, move || headwater_tests::application::run(&listen, options, keep, || {}))
+    let options =
+        Options { nodes: (0..NODES).map(|node| site.address(node)).collect(), ..Options::default() };
+    kernel::start(APPLICATION, move || headwater_tests::application::run(&listen, options, keep, || {}))
 }

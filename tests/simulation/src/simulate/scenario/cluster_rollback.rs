@@ -13,10 +13,9 @@ use headwater_wal::layers;
 use tracing::info;
 
 use super::shared_storage::ARCHIVE;
-use super::{Cluster, NODES, PATIENCE, host};
+use super::{Cluster, NODES, PATIENCE};
 use crate::kernel;
 
-const FIRST_SEED: u64 = 4000;
 /// Several times what a node keeps in memory.
 const ENTRIES: u64 = 100;
 const ENTRY_BYTES: usize = 4000;
@@ -26,10 +25,6 @@ const CURRENT_BYTE: u8 = b'c';
 const OFFLOAD_DELAY: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    pub(super) fn rolls_back(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED && self.offloads() && !self.starts_in_older_format()
-    }
-
     /// Copies the disks, archives entries that no client records, and puts the copies back. Other entries then take their
     /// seqnos and LSNs.
     pub(super) async fn roll_back_cluster(&mut self) -> Result<(), String> {
@@ -39,7 +34,7 @@ impl Cluster {
         (0..NODES).for_each(|node| self.kill(node));
         let back_up = if self.chance.bool() { copy_all } else { snapshot_all };
         for node in 0..NODES {
-            kernel::outside(|| back_up(&kernel::disk(host(node)), &copy(node))).map_err(failed)?;
+            kernel::outside(|| back_up(&self.site.disk(node), &copy(node))).map_err(failed)?;
         }
         self.heal().await?;
         let client = self.client();
@@ -57,7 +52,7 @@ impl Cluster {
         (0..NODES).for_each(|node| self.kill(node));
         self.abandoned = kernel::outside(|| directories_after(epoch)).map_err(failed)?;
         for node in 0..NODES {
-            kernel::replace_disk(host(node), Some(&copy(node))).map_err(failed)?;
+            kernel::replace_disk(self.site.host(node), Some(&copy(node))).map_err(failed)?;
         }
         if self.etcd.is_some() {
             self.start_etcd();
@@ -103,7 +98,10 @@ impl Cluster {
     /// Does what the manual tells an operator to do with a diverged archive.
     pub(super) async fn remove_abandoned_branch(&mut self) -> Result<(), String> {
         let dirs = std::mem::take(&mut self.abandoned);
-        if dirs.is_empty() {
+        // A single rolled-back node leaves no directory, but can leave the hold.
+        let may_have_hold =
+            ["rolled-back-rw", "rolled-back-ro"].iter().any(|name| self.outcome.faults.contains_key(*name));
+        if dirs.is_empty() && !may_have_hold {
             return Ok(());
         }
         let failed = |error: io::Error| format!("cannot remove the abandoned branch: {error}");

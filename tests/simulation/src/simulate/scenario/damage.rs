@@ -16,10 +16,11 @@ use headwater_protocol::{CommitMode, Consistency};
 use tracing::info;
 
 use super::shared_storage::ARCHIVE;
-use super::{Cluster, NODES, PATIENCE, host};
+use super::site::Site;
+use super::{Cluster, NODES, NODES_MAX, PATIENCE};
 use crate::kernel;
+use crate::simulate::features::Feature;
 
-const FIRST_SEED: u64 = 5000;
 const COPY: &str = "damaged-copy";
 const BLOCK_BYTES: usize = 4096;
 /// Long enough for a scrub to read every history file.
@@ -52,29 +53,19 @@ impl Damage {
     ];
 }
 
-/// With `local`, a damaged file can be the only copy of a write. Only `flushed 1` allows both damage and a lagging node, so
-/// most seeds use it.
-pub(super) fn commit_mode(seed: u64, drawn: CommitMode, chance: &mut Rng) -> CommitMode {
-    match drawn {
-        _ if seed < FIRST_SEED => drawn,
-        CommitMode::Local => CommitMode::Flushed(1),
-        _ => {
-            [drawn, CommitMode::Flushed(1), CommitMode::Flushed(1), CommitMode::Flushed(2)][chance.usize(..4)]
-        }
-    }
-}
-
 impl Cluster {
-    pub(super) fn damages_files(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED
+    pub(super) fn check_quarantines(&mut self) {
+        for node in 0..NODES_MAX {
+            self.outcome.wrong.extend(self.wrongly_quarantined(node));
+        }
     }
 
     /// The files that a node has quarantined although none was damaged. A power loss must not look like corruption.
     pub(super) fn wrongly_quarantined(&self, node: usize) -> Vec<String> {
-        let entries = fs::read_dir(kernel::disk(host(node)).join("data"));
+        let entries = fs::read_dir(self.site.data_dir(node));
         let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
         let damaged =
-            names.filter(|name| !self.damages_files() && name.to_string_lossy().contains("damaged"));
+            names.filter(|name| !self.has(Feature::Damage) && name.to_string_lossy().contains("damaged"));
         damaged
             .map(|name| format!("node {node} quarantined its files as corrupt: {}", name.display()))
             .collect()
@@ -87,9 +78,13 @@ impl Cluster {
         let rw = self.heal().await?;
         let mut victims = Vec::from_iter(0..NODES);
         self.chance.shuffle(&mut victims);
-        victims.truncate(if self.commit == CommitMode::Flushed(2) { self.chance.usize(1..=2) } else { 1 });
+        victims.truncate(if self.features.commit == CommitMode::Flushed(2) {
+            self.chance.usize(1..=2)
+        } else {
+            1
+        });
         for victim in &victims {
-            let copied = kernel::outside(|| copy_all(&kernel::disk(host(*victim)), &older(*victim)));
+            let copied = kernel::outside(|| copy_all(&self.site.disk(*victim), &older(*victim)));
             copied.map_err(|error| format!("cannot copy a disk: {error}"))?;
         }
         let lacks_epoch = self.chance.u32(..3) == 0;
@@ -102,9 +97,9 @@ impl Cluster {
         // A node that was in doubt may have taken its role back meanwhile (F17).
         let rw = self.heal().await?;
 
-        let stops_all = matches!(self.commit, CommitMode::Flushed(_)) && self.chance.u32(..4) > 0;
+        let stops_all = matches!(self.features.commit, CommitMode::Flushed(_)) && self.chance.u32(..4) > 0;
         let lagging = (0..NODES).find(|node| ![rw, victims[0]].contains(node));
-        let lagging = lagging.filter(|_| stops_all && self.commit == CommitMode::Flushed(1));
+        let lagging = lagging.filter(|_| stops_all && self.features.commit == CommitMode::Flushed(1));
         if let Some(lagging) = lagging {
             self.kill(lagging);
             load.writes(10).await;
@@ -113,11 +108,12 @@ impl Cluster {
         stopped.iter().for_each(|node| self.kill(*node));
         let mut damaged = Vec::new();
         for victim in victims.iter().copied() {
-            let done = kernel::outside(|| damage_copy_of(victim, lacks_epoch, &mut self.chance));
+            let done = kernel::outside(|| damage_copy_of(&self.site, victim, lacks_epoch, &mut self.chance));
             let (name, file) = done.map_err(|error| format!("cannot damage a file: {error}"))?;
-            kernel::replace_disk(host(victim), Some(Path::new(COPY))).map_err(|error| error.to_string())?;
+            kernel::replace_disk(self.site.host(victim), Some(Path::new(COPY)))
+                .map_err(|error| error.to_string())?;
             info!(victim, rw, name, file = %file.display(), stops_all, "damaged a node");
-            *self.outcome.faults.entry(name.into()).or_default() += 1;
+            self.count(name);
             damaged.push(format!("{name} {} on node {victim}", file.display()));
         }
         *self.outcome.faults.entry(format!("damaged-nodes-{}", victims.len())).or_default() += 1;
@@ -137,7 +133,7 @@ impl Cluster {
             self.spawn(node);
         }
         self.heal().await.map_err(|why| format!("{}: {why}", damaged.join(", ")))?;
-        if !self.evicts() {
+        if !self.has(Feature::Eviction) {
             return Ok(());
         }
         // The next damage must not hit the only valid copy.
@@ -153,7 +149,7 @@ impl Cluster {
 
     /// Damages one object. It can be a history file if a node keeps a full copy, from which all must read again.
     pub(super) async fn damage_archive(&mut self) -> Result<(), String> {
-        let has_copy = (0..NODES).any(|node| self.offload_above(node) == "off");
+        let has_copy = !self.site.offloads || (0..NODES).any(|node| self.offload_above(node) == "off");
         let (damage, _) = Damage::ALL[self.chance.usize(..4)];
         let damaged = kernel::outside(|| {
             let mut files = files_in(Path::new(ARCHIVE));
@@ -184,7 +180,12 @@ fn older(node: usize) -> PathBuf {
 }
 
 /// Writes a damaged version of the node's disk to [`COPY`], and uses its older copy up. Returns the damage and its file.
-fn damage_copy_of(node: usize, lacks_epoch: bool, chance: &mut Rng) -> io::Result<(&'static str, PathBuf)> {
+fn damage_copy_of(
+    site: &Site,
+    node: usize,
+    lacks_epoch: bool,
+    chance: &mut Rng,
+) -> io::Result<(&'static str, PathBuf)> {
     let (dir, older_dir) = (Path::new(COPY).join("data"), older(node).join("data"));
     // Before log format 4, a node notices an older version only of its log.
     let has_state = older_dir.join("state-a").exists();
@@ -194,10 +195,10 @@ fn damage_copy_of(node: usize, lacks_epoch: bool, chance: &mut Rng) -> io::Resul
     if damage == Damage::RestoreDirectory {
         return fs::rename(older(node), COPY).map(|()| (name, dir));
     }
-    copy_all(&kernel::disk(host(node)), Path::new(COPY))?;
+    copy_all(&site.disk(node), Path::new(COPY))?;
     // With the same file, the node does not take the directory for a copy.
     if fs::remove_file(dir.join("log.flushed")).is_ok() {
-        fs::hard_link(kernel::disk(host(node)).join("data/log.flushed"), dir.join("log.flushed"))?;
+        fs::hard_link(site.disk(node).join("data/log.flushed"), dir.join("log.flushed"))?;
     }
     if damage == Damage::OverwriteDirectory {
         copy_all(&older_dir, &dir)?;

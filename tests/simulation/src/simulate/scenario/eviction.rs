@@ -1,18 +1,14 @@
 //! Seeds whose nodes keep so little in memory that most scans read history files.
 
 use super::{Cluster, NODES};
+use crate::simulate::features::Feature;
 
 /// The nodes differ, and so do the ranges of their files.
 const EVICT_ABOVE: [&str; NODES] = ["64KiB", "72KiB", "80KiB"];
 
 impl Cluster {
-    /// Eviction would keep a seed with a quota from reaching it.
-    pub(super) fn evicts(&self) -> bool {
-        self.outcome.seed % 4 < 2 && !self.has_quota()
-    }
-
     pub(super) fn evict_above(&self, node: usize) -> &'static str {
-        if self.evicts() { EVICT_ABOVE[node] } else { "off" }
+        if self.has(Feature::Eviction) { EVICT_ABOVE[node] } else { "off" }
     }
 
     /// No fault here corrupts a file, so no crash may look like that (H5).

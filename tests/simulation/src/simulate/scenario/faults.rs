@@ -2,22 +2,25 @@
 
 use std::time::{Duration, Instant};
 
-use headwater_harness::accidents::Testbed;
+use clap::ValueEnum;
+use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 use tracing::info;
 
-use super::{CLIENTS, Cluster, ETCD, ETCD_TTL, LEASE, NODES, host};
+use super::{CLIENTS, Cluster, ETCD_TTL, LEASE, NODES};
 use crate::kernel::{self, Faults, Link};
 
 /// The most faults in one turn.
 const FAULTS_MAX: usize = 3;
 /// A node is killed within this many file operations. A failover or a checkpoint takes about as many.
 const FILE_OPERATIONS: u32 = 16;
+/// Long enough for the RW to record that a member is absent (F17).
+const ABSENCE: Duration = Duration::from_secs(3);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fault {
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
     Kill,
     KillTwo,
     KillAll,
@@ -26,6 +29,10 @@ pub(super) enum Fault {
     PowerLoss,
     PowerLossAfterCrash,
     Blackout,
+    /// All hosts lose power, and only two nodes start again.
+    BlackoutThenOneIsDown,
+    /// The same, but the third node had been down for some seconds.
+    BlackoutWhileOneIsDown,
     Pause,
     /// Two nodes cannot reach each other.
     Cut,
@@ -46,44 +53,25 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Every fault, with its name in reports.
-    const ALL: &[(Fault, &str)] = &[
-        (Fault::Kill, "kill"),
-        (Fault::KillTwo, "kill-two"),
-        (Fault::KillAll, "kill-all"),
-        (Fault::KillInFileChange, "kill-in-file-change"),
-        (Fault::PowerLoss, "power-loss"),
-        (Fault::PowerLossAfterCrash, "power-loss-after-crash"),
-        (Fault::Blackout, "blackout"),
-        (Fault::Pause, "pause"),
-        (Fault::Cut, "cut"),
-        (Fault::OneWayCut, "one-way-cut"),
-        (Fault::Isolation, "isolation"),
-        (Fault::SlowDisk, "slow-disk"),
-        (Fault::HungDisk, "hung-disk"),
-        (Fault::FullDisk, "full-disk"),
-        (Fault::FailedFlush, "failed-flush"),
-        (Fault::Clock, "clock"),
-        (Fault::Promotion, "promotion"),
-        (Fault::CutFromEtcd, "cut-from-etcd"),
-        (Fault::EtcdFrozen, "etcd-frozen"),
-        (Fault::EtcdWiped, "etcd-wiped"),
-    ];
-
-    pub(super) fn name(self) -> &'static str {
-        Fault::ALL.iter().find(|(fault, _)| *fault == self).expect("all faults are listed").1
+    /// Its name in reports and arguments.
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().expect("no fault is skipped").get_name().into()
     }
 
     pub(super) fn is_about_etcd(self) -> bool {
         matches!(self, Fault::CutFromEtcd | Fault::EtcdFrozen | Fault::EtcdWiped)
     }
 
+    pub(super) fn is_blackout(self) -> bool {
+        matches!(self, Fault::Blackout | Fault::BlackoutThenOneIsDown | Fault::BlackoutWhileOneIsDown)
+    }
+
     fn cuts_power(self) -> bool {
-        matches!(self, Fault::PowerLoss | Fault::PowerLossAfterCrash | Fault::Blackout)
+        matches!(self, Fault::PowerLoss | Fault::PowerLossAfterCrash) || self.is_blackout()
     }
 
     fn ends_several_nodes(self) -> bool {
-        matches!(self, Fault::KillTwo | Fault::KillAll | Fault::Blackout)
+        matches!(self, Fault::KillTwo | Fault::KillAll) || self.is_blackout()
     }
 
     fn affects_one_node(self) -> bool {
@@ -92,7 +80,7 @@ impl Fault {
         !is_shared && !self.ends_several_nodes()
     }
 
-    pub(super) fn ends_a_node(self) -> bool {
+    fn ends_a_node(self) -> bool {
         let is_crash = matches!(self, Fault::Kill | Fault::KillInFileChange | Fault::FailedFlush);
         is_crash || self.cuts_power() || self.ends_several_nodes()
     }
@@ -126,7 +114,7 @@ impl Cluster {
             sleep_until(self.key_restored_at.into()).await;
         }
         loop {
-            let fault = self.draw_fault(limit);
+            let fault = self.draw_fault(limit)?;
             self.inject(fault, node, limit).await;
             faults.push(fault);
             if faults.len() == count {
@@ -146,10 +134,13 @@ impl Cluster {
         faults.extend(is_promoting.then_some(Fault::Promotion));
         let outage = self.check_liveness(load, rw, &faults).await?;
         if let Some(outage) = outage.filter(|_| node == rw) {
-            let longest = self.outcome.outage_ms.entry(faults[0].name().into()).or_default();
+            let longest = self.outcome.outage_ms.entry(faults[0].name()).or_default();
             *longest = (outage.as_millis() as u64).max(*longest);
         }
-        let is_same_rw = self.heal().await? == rw;
+        // Once all members run with their data, they need an operator only to complete an operator's promotion.
+        let recovery =
+            if faults.contains(&Fault::Promotion) { Recovery::PATIENT } else { Recovery::Unattended };
+        let is_same_rw = self.heal_with(recovery).await? == rw;
         if self.etcd.is_some()
             && faults.iter().any(|fault| fault.is_about_etcd() || *fault == Fault::Isolation)
         {
@@ -168,7 +159,7 @@ impl Cluster {
     }
 
     fn draw_limit(&mut self) -> Limit {
-        match self.commit {
+        match self.features.commit {
             CommitMode::Local => Limit::OnlySwitchovers,
             CommitMode::Flushed(_) => Limit::None,
             _ if self.etcd.is_some() => [Limit::OneNode, Limit::NoCrash][self.chance.usize(..2)],
@@ -177,7 +168,7 @@ impl Cluster {
         }
     }
 
-    fn draw_fault(&mut self, limit: Limit) -> Fault {
+    fn draw_fault(&mut self, limit: Limit) -> Result<Fault, String> {
         let is_allowed = |fault: &Fault| match limit {
             _ if fault.is_about_etcd() => self.etcd.is_some(),
             Limit::None | Limit::OnlySwitchovers => true,
@@ -185,15 +176,18 @@ impl Cluster {
             Limit::OneNode => !fault.ends_several_nodes(),
             Limit::NoCrash => !fault.ends_a_node(),
         };
-        let allowed = Vec::from_iter(Fault::ALL.iter().map(|(fault, _)| *fault).filter(is_allowed));
-        allowed[self.chance.usize(..allowed.len())]
+        let faults = if self.named_faults.is_empty() { Fault::value_variants() } else { &self.named_faults };
+        let allowed = Vec::from_iter(faults.iter().copied().filter(is_allowed));
+        let why =
+            "none of --faults suits this seed; all faults suit --commit=flushed:1 with the feature `etcd`";
+        self.chance.choice(allowed).ok_or_else(|| why.into())
     }
 
     async fn inject(&mut self, fault: Fault, node: usize, limit: Limit) {
         let other = (node + self.chance.usize(1..NODES)) % NODES;
         let third = (0..NODES).find(|third| ![node, other].contains(third)).expect("there are three nodes");
         info!(fault = fault.name(), node, other, "injecting a fault");
-        *self.outcome.faults.entry(fault.name().into()).or_default() += 1;
+        self.count(&fault.name());
         let disk = self.disks[node];
         match fault {
             Fault::Kill => self.kill(node),
@@ -204,7 +198,10 @@ impl Cluster {
             }
             Fault::KillAll => (0..NODES).for_each(|node| self.kill(node)),
             Fault::KillInFileChange => {
-                kernel::kill_at_file_operation(host(node), Some(self.chance.u32(..FILE_OPERATIONS)));
+                kernel::kill_at_file_operation(
+                    self.site.host(node),
+                    Some(self.chance.u32(..FILE_OPERATIONS)),
+                );
                 // A restart has the node recover, attach or take part in a failover.
                 let restarted =
                     if limit == Limit::OneNode { node } else { [node, other][self.chance.usize(..2)] };
@@ -221,12 +218,20 @@ impl Cluster {
                 self.rest(0..400).await;
                 self.lose_power(node);
             }
-            Fault::Blackout => {
-                (0..NODES).for_each(|node| self.kill(node));
-                (0..NODES).for_each(|node| self.lose_power(node));
+            Fault::Blackout => self.black_out(),
+            Fault::BlackoutThenOneIsDown | Fault::BlackoutWhileOneIsDown => {
+                // Only etcd replaces an RW that stays down, and only an RO can be absent while writes continue.
+                let may_be_rw = self.etcd.is_some() && fault == Fault::BlackoutThenOneIsDown;
+                let down = if !may_be_rw && self.rw().await == Some(node) { other } else { node };
+                if fault == Fault::BlackoutWhileOneIsDown {
+                    self.kill(down);
+                    sleep(ABSENCE).await;
+                }
+                self.black_out();
+                (0..NODES).filter(|node| *node != down).for_each(|node| self.spawn(node));
             }
             Fault::Pause => self.freeze(node),
-            Fault::Cut => cut(host(node), host(other)),
+            Fault::Cut => cut(self.site.host(node), self.site.host(other)),
             Fault::OneWayCut => {
                 let link = [Link::DropsPackets, Link::DropsConnections, Link::RefusesConnections]
                     [self.chance.usize(..3)];
@@ -234,12 +239,14 @@ impl Cluster {
                 info!(?link, is_inbound, peers, "one-way partition");
                 for peer in [other, third].into_iter().take(peers) {
                     let (from, to) = if is_inbound { (peer, node) } else { (node, peer) };
-                    kernel::set_link(host(from), host(to), link);
+                    kernel::set_link(self.site.host(from), self.site.host(to), link);
                 }
             }
             Fault::Isolation => {
-                let hosts = [host(other), host(third), CLIENTS, ETCD];
-                hosts[..self.chance.usize(2..=hosts.len())].iter().for_each(|peer| cut(host(node), *peer));
+                let hosts = [self.site.host(other), self.site.host(third), CLIENTS, self.site.etcd_host];
+                hosts[..self.chance.usize(2..=hosts.len())]
+                    .iter()
+                    .for_each(|peer| cut(self.site.host(node), *peer));
             }
             Fault::SlowDisk => {
                 let flush_delay = Duration::from_millis(self.chance.u64(1..=1600));
@@ -256,9 +263,11 @@ impl Cluster {
                 self.may_end[node] = true;
                 self.set_disk_faults(node, Faults { fails_to_flush: true, ..disk });
             }
-            Fault::Clock => kernel::set_clock_off_by(host(node), self.chance.i64(-1 << 42..1 << 42)),
+            Fault::Clock => {
+                kernel::set_clock_off_by(self.site.host(node), self.chance.i64(-1 << 42..1 << 42))
+            }
             Fault::Promotion => self.replace_rw(matches!(limit, Limit::None | Limit::KeepsPower)).await,
-            Fault::CutFromEtcd => cut(host(node), ETCD),
+            Fault::CutFromEtcd => cut(self.site.host(node), self.site.etcd_host),
             Fault::EtcdFrozen => self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, true)),
             Fault::EtcdWiped => self.start_etcd(),
         }
@@ -291,21 +300,26 @@ impl Cluster {
         }
     }
 
+    fn black_out(&mut self) {
+        (0..NODES).for_each(|node| self.kill(node));
+        (0..NODES).for_each(|node| self.lose_power(node));
+    }
+
     fn lose_power(&mut self, node: usize) {
         self.kill(node);
-        kernel::lose_power(host(node));
+        kernel::lose_power(self.site.host(node));
     }
 
     fn set_disk_faults(&mut self, node: usize, faults: Faults) {
         self.disks[node] = faults;
-        kernel::set_disk_faults(host(node), faults);
+        kernel::set_disk_faults(self.site.host(node), faults);
     }
 
     /// Ends every fault. The caller restarts the nodes that are down.
     pub(super) fn repair(&mut self) {
         for node in 0..NODES {
             self.set_disk_faults(node, Faults::default());
-            kernel::kill_at_file_operation(host(node), None);
+            kernel::kill_at_file_operation(self.site.host(node), None);
         }
         self.processes[..self.nodes.len()].iter().for_each(|process| kernel::set_paused(*process, false));
         kernel::repair_links();

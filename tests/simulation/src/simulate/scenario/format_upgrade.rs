@@ -7,20 +7,15 @@ use headwater_protocol::formats::NEWEST;
 use tokio::task::JoinSet;
 
 use super::Cluster;
+use crate::simulate::features::Feature;
 
-/// One seed in this many starts in an older format.
-const SEEDS_PER_UPGRADE: u64 = 3;
 const RETRY: Duration = Duration::from_millis(300);
 
 impl Cluster {
-    pub(super) fn starts_in_older_format(&self) -> bool {
-        self.outcome.seed.is_multiple_of(SEEDS_PER_UPGRADE)
-    }
-
     /// Repeats the upgrade until it succeeds. The first RW's process refuses it, so it follows a fault.
     pub(super) fn start_format_upgrade(&self) -> JoinSet<()> {
         let mut upgrade = JoinSet::new();
-        if self.starts_in_older_format() {
+        if self.has(Feature::FormatUpgrade) {
             let client = self.client();
             upgrade.spawn(async move {
                 while client.upgrade_format().await.is_err() {
@@ -34,7 +29,7 @@ impl Cluster {
     /// Checks that no node has lost the format. Each must have served a strong read since the upgrade.
     pub(super) async fn check_format(&mut self, is_upgraded: bool) -> Result<(), String> {
         self.outcome.faults.insert("format-upgrade".into(), is_upgraded.into());
-        if is_upgraded || !self.starts_in_older_format() {
+        if is_upgraded || !self.has(Feature::FormatUpgrade) {
             for node in &self.nodes {
                 let format = node.report().await.log_format;
                 if format != Some(NEWEST) {

@@ -11,8 +11,6 @@ use super::Cluster;
 use super::retention::retry;
 use super::workload::Workload;
 
-/// Lower seeds run as they do without this workload.
-const FIRST_SEED: u64 = 7000;
 pub(super) const MEMORY_QUOTA: &str = "512KiB";
 /// Their heads take more than the quota.
 const SHARDS: usize = 120;
@@ -20,11 +18,6 @@ const ENTRY_BYTES: usize = 6000;
 const PACE: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// Like retention, the client does not pause for an accident that loses `local` writes.
-    pub(super) fn has_idle_shards(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED && self.has_retention && !self.starts_in_older_format()
-    }
-
     /// Creates the shards, and starts the client.
     pub(super) async fn start_idle_shards(&self, client: Client) -> Result<Workload<()>, String> {
         let (mut chance, mut heads) = (Rng::with_seed(self.outcome.seed), [0; SHARDS]);

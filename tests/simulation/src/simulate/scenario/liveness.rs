@@ -13,8 +13,9 @@ use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
 use tracing::info;
 
+use super::doubt::log_end;
 use super::faults::Fault;
-use super::{CLIENTS, Cluster, ETCD, ETCD_TTL, LEASE, NODES, PATIENCE, host};
+use super::{CLIENTS, Cluster, ETCD_TTL, LEASE, NODES, PATIENCE};
 use crate::kernel::{self, ProcessState};
 
 /// The pause between two writes of a probe, and between two checks.
@@ -28,6 +29,17 @@ const CRASH_OUTAGE_MAX: Duration = Duration::from_secs(2);
 const OUTAGE_MAX: Duration = ETCD_TTL.saturating_add(Duration::from_secs(3));
 /// The same with the default TTL. A flush does not get shorter with the TTL, and a write may wait for several.
 const SLOW_DISK_OUTAGE_MAX: Duration = Duration::from_secs(8);
+/// How long an outage lasts before each check whether the cluster is right to wait.
+const WAIT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Why writes have not resumed.
+enum NoService {
+    /// The cluster is right to wait for an absent member.
+    WriteAtRisk,
+    /// Without etcd, the role has moved to a node that a fault affects, so the cluster needs an operator.
+    RwLost,
+    Failed(String),
+}
 
 /// The acknowledgements that the probes have received.
 #[derive(Clone, Copy)]
@@ -59,17 +71,22 @@ impl Cluster {
             return Ok(None);
         }
         info!(?faults, "checking liveness");
-        let outage = self.await_service(load, hold).await;
-        if outage.is_err() && self.waits_for_a_member(faults).await {
-            return Ok(None);
-        }
-        let outage = outage.map_err(|why| format!("liveness, during {faults:?}: {why}"))?;
+        let outage = match self.await_service(load, hold, rw, faults).await {
+            Ok(outage) => outage,
+            Err(NoService::WriteAtRisk) => {
+                self.outcome.justified_waits += 1;
+                return Ok(None);
+            }
+            Err(NoService::RwLost) => return Ok(None),
+            Err(NoService::Failed(why)) => return Err(format!("liveness, during {faults:?}: {why}")),
+        };
         self.outcome.liveness_checks += 1;
         let limit = match faults {
             _ if !is_single => return Ok(None),
             [Fault::Kill | Fault::PowerLoss] => CRASH_OUTAGE_MAX,
             // These consist of several failures.
             [Fault::Promotion | Fault::KillInFileChange | Fault::PowerLossAfterCrash] => return Ok(None),
+            [only] if only.is_blackout() => return Ok(None),
             [Fault::SlowDisk] => SLOW_DISK_OUTAGE_MAX,
             _ => OUTAGE_MAX,
         };
@@ -81,58 +98,86 @@ impl Cluster {
         Ok(Some(outage))
     }
 
-    /// F17. Whether a crash has left a log in doubt, while a further fault keeps a member from the election.
-    async fn waits_for_a_member(&self, faults: &[Fault]) -> bool {
-        let can_promise = |node: usize| {
-            let disk = self.disks[node];
-            kernel::state(self.processes[node]) == ProcessState::Running
-                && !disk.hangs
-                && !disk.is_full
-                && kernel::is_linked(host(node), host((node + 1) % NODES))
-                && self.etcd.is_none_or(|_| kernel::is_linked(host(node), ETCD))
+    /// The sets of nodes that could serve: a possible RW, and those that can follow it.
+    fn viable_groups(&self, rw: usize) -> Vec<Vec<usize>> {
+        let replicas = usize::from(self.features.commit.replicas());
+        let is_running = |process| kernel::state(process) == ProcessState::Running;
+        let is_able = |node: &usize| {
+            let reaches_etcd = self.etcd.is_none_or(|etcd| {
+                is_running(etcd) && kernel::is_linked(self.site.host(*node), self.site.etcd_host)
+            });
+            let disk = self.disks[*node];
+            is_running(self.processes[*node]) && !disk.is_full && !disk.hangs && reaches_etcd
         };
-        if (0..NODES).all(can_promise) {
-            return false;
-        }
-        let mut is_in_doubt = false;
+        let can_be_rw = |node: &usize| {
+            (self.etcd.is_some() || *node == rw) && kernel::is_linked(self.site.host(*node), CLIENTS)
+        };
+        let group_of = |node: usize| {
+            let is_linked = |other: &usize| kernel::is_linked(self.site.host(node), self.site.host(*other));
+            Vec::from_iter((0..NODES).filter(is_able).filter(is_linked))
+        };
+        // An election needs a promotion quorum, and then a commit quorum.
+        let size_min = if self.etcd.is_some() { (replicas + 1).max(NODES - replicas) } else { replicas + 1 };
+        (0..NODES)
+            .filter(is_able)
+            .filter(can_be_rw)
+            .map(group_of)
+            .filter(|group| group.len() >= size_min)
+            .collect()
+    }
+
+    /// F17. Without etcd, a torn log moves the role away from its RW and back. Returns the node that has it now, or none if
+    /// it has moved from `earlier` to a node that cannot serve.
+    async fn expected_rw(&self, earlier: usize) -> Option<usize> {
+        let mut reports = Vec::new();
         for node in &self.nodes {
-            let failover = health::report(node).await.ok().and_then(|report| report.failover);
-            is_in_doubt |= failover.is_some_and(|failover| failover.doubt.is_some());
+            reports.push(health::report(node).await.ok());
         }
-        is_in_doubt && faults.len() > 1 && faults.iter().any(|fault| fault.ends_a_node())
+        if self.etcd.is_some() || reports[earlier].is_none() {
+            return Some(earlier);
+        }
+        let latest = reports.iter().flatten().filter_map(log_end).max_by_key(|end| end.epoch)?;
+        let rw = reports
+            .iter()
+            .position(|report| report.as_ref().is_some_and(|report| report.node == latest.rw))?;
+        (rw == earlier || !self.viable_groups(rw).is_empty()).then_some(rw)
+    }
+
+    /// F17. Whether each of the groups that could serve would risk an acknowledged write.
+    async fn must_wait(&self, rw: usize, faults: &[Fault]) -> bool {
+        let groups = self.viable_groups(rw);
+        for group in &groups {
+            if !self.could_lose_a_write(group, faults).await {
+                return false;
+            }
+        }
+        !groups.is_empty()
     }
 
     /// The availability that `docs/internals/failover.md` and `docs/operations/etcd.md` promise.
     fn must_be_available(&self, rw: usize, faults: &[Fault]) -> bool {
-        let replicas = usize::from(self.commit.replicas());
-        let is_running = |process| kernel::state(process) == ProcessState::Running;
-        let is_able = |node: &usize| {
-            let reaches_etcd =
-                self.etcd.is_none_or(|etcd| is_running(etcd) && kernel::is_linked(host(*node), ETCD));
-            let disk = self.disks[*node];
-            is_running(self.processes[*node]) && !disk.is_full && !disk.hangs && reaches_etcd
-        };
-        let can_serve = |node: usize, followers: usize| {
-            let is_linked = |other: &usize| *other != node && kernel::is_linked(host(node), host(*other));
-            is_able(&node)
-                && kernel::is_linked(host(node), CLIENTS)
-                && (0..NODES).filter(is_able).filter(is_linked).count() >= followers
-        };
-        let is_partitioned = (0..NODES).any(|node| !kernel::is_linked(host(node), host((node + 1) % NODES)));
+        let can_serve = !self.viable_groups(rw).is_empty();
+        let is_partitioned = (0..NODES)
+            .any(|node| !kernel::is_linked(self.site.host(node), self.site.host((node + 1) % NODES)));
         match faults {
-            _ if self.etcd.is_none() => !faults.contains(&Fault::Promotion) && can_serve(rw, replicas),
+            _ if self.etcd.is_none() => !faults.contains(&Fault::Promotion) && can_serve,
             // Real nodes that share memory are on one host, and cannot be partitioned.
             _ if is_partitioned && self.transports.contains(&"shm") => false,
             // Every member confirms the RW.
             [only] if only.is_about_etcd() => true,
-            // A node needs a promotion quorum, and then a commit quorum.
-            _ => (0..NODES).any(|node| can_serve(node, replicas.max(NODES - replicas - 1))),
+            _ => can_serve,
         }
     }
 
     /// Waits until a write that is sent after `hold` commits, and the workload's clients have found the RW too. Returns
     /// the longest time without an acknowledged write.
-    async fn await_service(&mut self, load: &Load, hold: Duration) -> Result<Duration, String> {
+    async fn await_service(
+        &mut self,
+        load: &Load,
+        hold: Duration,
+        rw: usize,
+        faults: &[Fault],
+    ) -> Result<Duration, NoService> {
         let began = Instant::now();
         let acknowledged = Cell::new(Acknowledged { sent: began, at: began, longest_gap: Duration::ZERO });
         let nodes = Vec::from_iter(self.nodes.iter().map(|node| {
@@ -142,12 +187,27 @@ impl Cluster {
         }));
         let probes = select_all(nodes.iter().map(|node| Box::pin(probe(node, &acknowledged))));
         let served = async {
-            self.supervise_until("no node acknowledged a write", || acknowledged.get().sent > began + hold)
-                .await?;
+            let has_written = || acknowledged.get().sent > began + hold;
+            while !self.supervise_until(WAIT_CHECK_INTERVAL, has_written).await? {
+                let Some(rw) = self.expected_rw(rw).await else { return Err(NoService::RwLost) };
+                if self.must_wait(rw, faults).await {
+                    return Err(NoService::WriteAtRisk);
+                }
+                if began.elapsed() > PATIENCE {
+                    return Err(NoService::Failed(format!(
+                        "no node acknowledged a write within {PATIENCE:?}"
+                    )));
+                }
+            }
             let progress = || (load.progress().committed(), load.progress().strong_reads());
             let (writes, reads) = progress();
             let have_progressed = || progress().0 > writes && progress().1 > reads;
-            self.supervise_until("the clients did not both write and read", have_progressed).await
+            if !self.supervise_until(PATIENCE, have_progressed).await? {
+                return Err(NoService::Failed(format!(
+                    "the clients did not both write and read within {PATIENCE:?}"
+                )));
+            }
+            Ok(())
         };
         tokio::select! {
             biased;
@@ -156,20 +216,24 @@ impl Cluster {
         }
     }
 
-    /// Waits for `is_done`. Meanwhile restarts each node that ends, as a supervisor would.
-    async fn supervise_until(&mut self, failure: &str, is_done: impl Fn() -> bool) -> Result<(), String> {
+    /// Returns whether `is_done` holds within `limit`. Meanwhile restarts each node that ends, as a supervisor would.
+    async fn supervise_until(
+        &mut self,
+        limit: Duration,
+        is_done: impl Fn() -> bool,
+    ) -> Result<bool, NoService> {
         let is_supervised = |node: &usize| {
             kernel::state(self.processes[*node]) == ProcessState::Running && !self.disks[*node].is_full
         };
         let (supervised, began) = (Vec::from_iter((0..NODES).filter(is_supervised)), Instant::now());
         while !is_done() {
-            if began.elapsed() > PATIENCE {
-                return Err(format!("{failure} within {PATIENCE:?}"));
+            if began.elapsed() > limit {
+                return Ok(false);
             }
             sleep(INTERVAL).await;
-            supervised.iter().try_for_each(|node| self.restart_if_ended(*node))?;
+            supervised.iter().try_for_each(|node| self.restart_if_ended(*node)).map_err(NoService::Failed)?;
         }
-        Ok(())
+        Ok(true)
     }
 }
 

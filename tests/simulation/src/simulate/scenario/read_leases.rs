@@ -28,12 +28,8 @@ pub(super) struct ReadLeases {
 }
 
 impl ReadLeases {
-    /// Odd seeds use read leases, on at least one of the initial ROs.
-    pub(super) fn draw(seed: u64) -> ReadLeases {
-        if seed.is_multiple_of(2) {
-            return ReadLeases::default();
-        }
-        let mut chance = Rng::with_seed(seed ^ 0x1ea5e);
+    /// At least one of the initial ROs requests a lease.
+    pub(super) fn draw(chance: &mut Rng) -> ReadLeases {
         let mut requested = [(); NODES].map(|()| chance.bool());
         requested[chance.usize(1..NODES)] = true;
         ReadLeases { requested, durations: [(); NODES].map(|()| DURATIONS[chance.usize(..DURATIONS.len())]) }
@@ -55,8 +51,8 @@ impl Cluster {
     ///
     /// Node 0 must be the RW. Seeds with another duration, or whose commit mode needs every RO, skip the check.
     pub(super) async fn check_write_pause(&mut self) -> Result<(), String> {
-        let applies =
-            self.read_leases.durations[0].is_none() && usize::from(self.commit.replicas()) < NODES - 1;
+        let applies = self.read_leases.durations[0].is_none()
+            && usize::from(self.features.commit.replicas()) < NODES - 1;
         let Some(holder) = (1..NODES).find(|node| applies && self.read_leases.requested[*node]) else {
             return Ok(());
         };

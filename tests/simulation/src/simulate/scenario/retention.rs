@@ -10,16 +10,13 @@ use headwater_client::{Client, ClientError, Commit, Consistency, Entry, Retentio
 use headwater_harness::history::UNRECORDED;
 use headwater_harness::load::is_retryable;
 use headwater_harness::snapshot::Snapshot;
-use headwater_protocol::CommitMode;
 use tokio::time::sleep;
 use tracing::info;
 
+use super::PATIENCE;
 use super::workload::Workload;
-use super::{Cluster, PATIENCE, Plan};
 use crate::kernel;
 
-/// Lower seeds run as they do without this workload.
-const FIRST_SEED: u64 = 2000;
 pub(super) const EVERY: &str = "200ms";
 const PACE: Duration = Duration::from_millis(100);
 /// The limits keep entries for long enough to be evicted.
@@ -30,15 +27,6 @@ const MAX_AGE: Duration = Duration::from_secs(2);
 const COMMITS_MIN: usize = 30;
 /// This many policies fit the ring buffer.
 const EXEMPTIONS_MAX: u32 = 100;
-
-impl Cluster {
-    /// With `local`, an accident suspends writes before it replaces the RW's disk. It cannot suspend the RW's truncates.
-    pub(super) fn uses_retention(&self, plan: Plan) -> bool {
-        self.outcome.seed >= FIRST_SEED
-            && self.evicts()
-            && (self.commit != CommitMode::Local || plan.accidents == 0)
-    }
-}
 
 /// At its end, it waits until retention has nothing left to remove.
 pub(super) fn start(client: Client) -> Workload<Model> {

@@ -8,22 +8,13 @@ use headwater_harness::history::UNRECORDED;
 use headwater_protocol::status::ErasureStatus;
 use tokio::time::sleep;
 
-use super::Cluster;
 use super::retention::retry;
 use super::workload::Workload;
 
-/// Lower seeds run as they do without this workload.
-const FIRST_SEED: u64 = 8000;
 const SHARDS: u64 = 3;
 const ENTRIES: usize = 4;
 const PACE: Duration = Duration::from_millis(300);
 const ROUNDS_PER_ERASURE: u64 = 10;
-
-impl Cluster {
-    pub(super) fn reuses_names(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED && self.has_idle_shards()
-    }
-}
 
 /// Its result is the number of reuses. At its end, it waits until every node has completed an erasure.
 pub(super) fn start(client: Client) -> Workload<u64> {

@@ -1,4 +1,4 @@
-//! Seeds whose nodes offload their history files to an archive.
+//! Seeds with an archive, to which their nodes may also offload history files.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,8 +11,6 @@ use tracing::info;
 use super::{Cluster, NODES, PATIENCE};
 use crate::kernel;
 
-/// Lower seeds have no archive.
-const FIRST_SEED: u64 = 3000;
 /// It is on no host's disk, so it survives a power loss. The path is absolute, but the same in every run.
 pub(super) const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub(super) const ARCHIVE_EVERY: &str = "200ms";
@@ -20,10 +18,6 @@ pub(super) const ARCHIVE_EVERY: &str = "200ms";
 const OPERATOR_DELAY: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    pub(super) fn offloads(&self) -> bool {
-        self.outcome.seed >= FIRST_SEED && self.evicts() && self.outcome.seed % 8 < 4
-    }
-
     /// In two of three seeds, no node keeps a full copy.
     pub(super) fn offload_above(&self, node: usize) -> &'static str {
         let all: [_; NODES] = ["0", "16KiB", if self.outcome.seed.is_multiple_of(3) { "off" } else { "0" }];

@@ -1,0 +1,106 @@
+//! Decides whether a cluster may wait for an absent member, because an acknowledged write could be lost without it (F17).
+//!
+//! A node's own doubt is not enough, and the rule that refuses a promotion is not used. The check reads the segment files
+//! as each node found them, and determines which members can have had a write that no reachable log has.
+
+use std::fs;
+use std::path::Path;
+
+use headwater_harness::health;
+use headwater_protocol::Lsn;
+use headwater_protocol::status::{LogPosition, NodeReport};
+use tracing::info;
+
+use super::faults::Fault;
+use super::{Cluster, NODES};
+use crate::kernel;
+use crate::simulate::features::Feature;
+
+// From `docs/internals/formats.md`.
+const SEGMENT_HEADER_BYTES: usize = 4096;
+const SENTINEL_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+const UNBOUNDED: Lsn = Lsn::new(u64::MAX);
+
+/// What the files of a node proved at its starts, since the cluster was last healthy.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Evidence {
+    /// The node had flushed nothing beyond this LSN.
+    flushed_max: Lsn,
+    starts: u32,
+}
+
+impl Evidence {
+    /// Call this before each start, because recovery erases a torn tail.
+    pub(super) fn collect(&mut self, data_dir: &Path) {
+        self.flushed_max =
+            self.flushed_max.max(kernel::outside(|| first_sentinel(data_dir)).unwrap_or(UNBOUNDED));
+        self.starts += 1;
+    }
+
+    /// Whether a log that now ends at `end` may have had a record after `best`.
+    fn may_have_lost(self, end: Lsn, best: Lsn) -> bool {
+        // The sentinel of a torn log does not survive a second start.
+        self.flushed_max > if self.starts > 1 { end } else { best }
+    }
+}
+
+/// The first sentinel in the last segment that has been written to.
+fn first_sentinel(data_dir: &Path) -> Option<Lsn> {
+    let mut segments = Vec::from_iter(fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
+    segments.sort();
+    for segment in segments.iter().rev() {
+        let first: u64 = segment.file_stem()?.to_str()?.parse().ok()?;
+        let file = fs::read(segment).ok()?;
+        let log = file.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
+        if log != vec![0; log.len()] {
+            let mut words = log.chunks_exact(8).zip((first..).step_by(8));
+            let (_, lsn) =
+                words.find(|(word, lsn)| **word == (lsn + 1).wrapping_mul(SENTINEL_FACTOR).to_le_bytes())?;
+            return Some(Lsn::new(lsn));
+        }
+    }
+    None
+}
+
+pub(super) fn log_end(report: &NodeReport) -> Option<LogPosition> {
+    report.failover.as_ref()?.epochs.last().copied()
+}
+
+impl Cluster {
+    /// Whether the members in `group` could lose an acknowledged write if they continued without the others.
+    pub(super) async fn could_lose_a_write(&self, group: &[usize], faults: &[Fault]) -> bool {
+        let replicas = usize::from(self.features.commit.replicas());
+        if replicas == 0 || group.len() == NODES {
+            return false;
+        }
+        let mut reports = Vec::new();
+        for &node in group {
+            let Ok(report) = health::report(&self.nodes[node]).await else { return false };
+            reports.push(report);
+        }
+        let Some(best) = reports.iter().filter_map(log_end).max_by_key(|end| (end.epoch, end.lsn)) else {
+            return false;
+        };
+        // The RW has recorded that the third member confirmed nothing. Older log formats have no such record.
+        if faults == [Fault::BlackoutWhileOneIsDown] && !self.has(Feature::FormatUpgrade) {
+            return false;
+        }
+        // A later write was acknowledged only if its RW and `replicas` other members had it.
+        let mut possible_holders = NODES - group.len();
+        for (&node, report) in group.iter().zip(&reports) {
+            let end = log_end(report).map_or(Lsn::ZERO, |end| end.lsn);
+            let evidence = self.evidence[node];
+            info!(node, %end, ?evidence, best = %best.lsn, "checking whether a write is at risk");
+            let doubt = report.failover.as_ref().and_then(|failover| failover.doubt);
+            if doubt >= Some(best.epoch) && evidence.may_have_lost(end, best.lsn) {
+                possible_holders += 1;
+            } else if report.node == best.rw
+                && reports.iter().all(|report| report.members.epoch <= best.epoch)
+            {
+                return false;
+            }
+        }
+        possible_holders > replicas
+    }
+}
