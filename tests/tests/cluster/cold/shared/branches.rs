@@ -138,7 +138,9 @@ async fn a7_a_rolled_back_rw_that_no_ro_follows_leaves_no_branch() {
     assert_eq!(directories(&backup), before);
     backup.verify(0).await;
     backup.prune(0).await;
-    backup.assert_restores(&[], 0..20).await;
+    let to = cluster.dir.path().join("restored");
+    let restored = backup.run(&["restore", "--to", to.to_str().unwrap()], 0).await;
+    assert_eq!(restored["entries"], 20 * SHARDS.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
