@@ -103,7 +103,14 @@ impl Archiver {
     }
 
     /// Uploads all committed log without delay, and waits until it can be restored.
+    ///
+    /// An RW that has not committed the start of its epoch uploads nothing (A7).
     pub async fn finish(&self) {
+        if !self.is_confirmed() {
+            return warn!(
+                "too few ROs have followed this RW, so it has archived nothing; the next RW continues the archive"
+            );
+        }
         let end = self.wal.published();
         self.hurry.send_replace(true);
         // Cannot fail, because `self` owns the sender.

@@ -27,14 +27,14 @@ struct Claim {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Granted,
-    /// Another RW has archived this epoch or a later one. If this one is stale or rolled back, it never commits, and a
-    /// directory of its own would block offloading and pruning until an operator removed it.
+    /// This RW may be stale, rolled back or a copy, and then never commits. Another RW can run the same epoch, so a
+    /// directory of this one would block offloading and pruning until an operator removed it.
     OnceConfirmed,
 }
 
 impl Archiver {
-    /// Fails if this RW must not upload anything. Otherwise it records any divergence, and writes `history.json` if
-    /// that is missing or corrupt.
+    /// Fails if this RW must not upload anything. Otherwise it records any divergence. A confirmed RW also writes
+    /// `history.json`, if that is missing or corrupt.
     pub(super) async fn claim(&self, contents: &Contents) -> Result<Access, ArchiveError> {
         let log = match self.archive.newest_log(contents).await {
             Err(ArchiveError::History { .. } | ArchiveError::Forked { .. }) => None,
@@ -52,9 +52,7 @@ impl Archiver {
             // A2: a prune follows the other branch, which does not need the same layers.
             self.put(&self.archive.hold_path(), format!("{}\n", self.dir()).into()).await?;
         }
-        let has_competitor =
-            contents.all_dirs().iter().any(|dir| dir.epoch >= self.wal.epoch() && *dir != self.dir());
-        if claim.is_none() && has_competitor && !is_confirmed {
+        if !is_confirmed {
             return Ok(Access::OnceConfirmed);
         }
         if claim.is_none_or(|claim| claim.log.history != *self.wal.history()) {

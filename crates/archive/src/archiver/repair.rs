@@ -6,7 +6,7 @@
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_wal::checkpoint;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::identity::Access;
 use super::{Archiver, POLL_MAX, POLL_MIN};
@@ -52,9 +52,7 @@ impl Archiver {
             if access == Access::Granted {
                 return Ok(contents);
             }
-            warn!(
-                "another RW has archived this epoch or a later one; archiving starts once enough ROs follow this RW"
-            );
+            info!("archiving starts once enough ROs follow this RW");
             while !self.is_confirmed() {
                 sleep(self.every.clamp(POLL_MIN, POLL_MAX)).await;
             }

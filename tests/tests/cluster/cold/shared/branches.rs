@@ -28,6 +28,14 @@ async fn assert_fails(backup: &Backup, args: &[&str], code: i32, cause: &str) {
     assert!(output.contains(cause), "{output}");
 }
 
+/// Verifies, prunes and restores the archive.
+async fn assert_restored_entries(backup: &Backup, entries: usize) {
+    backup.verify(0).await;
+    backup.prune(0).await;
+    let to = tempfile::tempdir().unwrap();
+    assert_eq!(backup.run(&["restore", "--to", to.path().to_str().unwrap()], 0).await["entries"], entries);
+}
+
 /// A cluster with the seqnos 0..20 that was rolled back, and is stopped. Its abandoned branch has archived entries up to
 /// seqno 200, with the LSNs that [`fill`] gives them but other data. Also returns that branch's directory.
 async fn rolled_back(backup: &Backup, format: &str) -> (Cluster, PathBuf) {
@@ -111,6 +119,33 @@ async fn a7_a_repeated_epoch_without_an_id_is_not_mixed_with_its_first_run() {
     a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_branch("3").await;
 }
 
+/// This RW could be a copy, whose original later runs the same epoch.
+#[tokio::test(flavor = "multi_thread")]
+async fn a7_a_restarted_rw_leaves_no_branch_until_an_ro_follows_it() {
+    let backup = Backup::new();
+    let flags = [("archive", &*backup.place), ("archive-every", "100ms"), ("commit", "flushed 1")];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    fill(&cluster, 0..20).await;
+    archived(&cluster.rw).await;
+    cluster.ros[0].kill();
+    cluster.rw.kill();
+    let before = directories(&backup);
+
+    cluster.rw.start().await;
+    cluster.rw.logged("archiving starts once enough ROs follow this RW").await;
+    cluster.rw.terminate();
+    assert!(cluster.rw.exited().await.success());
+    assert!(cluster.rw.log().contains("it has archived nothing"));
+    assert_eq!(directories(&backup), before);
+
+    cluster.rw.start().await;
+    cluster.ros[0].start().await;
+    cluster.all_attached().await;
+    fill(&cluster, 20..40).await;
+    archived(&cluster.rw).await;
+    assert_restored_entries(&backup, 40 * SHARDS.len()).await;
+}
+
 /// The RW repeats an epoch from a snapshot, while the ROs that have the later writes are down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a7_a_rolled_back_rw_that_no_ro_follows_leaves_no_branch() {
@@ -136,11 +171,7 @@ async fn a7_a_rolled_back_rw_that_no_ro_follows_leaves_no_branch() {
     cluster.ros.iter_mut().for_each(Node::spawn);
     cluster.rw.until("it steps down", |status| status.role == Role::Ro).await;
     assert_eq!(directories(&backup), before);
-    backup.verify(0).await;
-    backup.prune(0).await;
-    let to = cluster.dir.path().join("restored");
-    let restored = backup.run(&["restore", "--to", to.to_str().unwrap()], 0).await;
-    assert_eq!(restored["entries"], 20 * SHARDS.len());
+    assert_restored_entries(&backup, 20 * SHARDS.len()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
