@@ -46,7 +46,8 @@
 //!   the same commit mode and no new problem in its status, and must then fail over. Neither a drill's nodes nor its
 //!   clients may connect to the original. One more turn follows.
 //!
-//! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
+//! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. Nor do
+//! they excuse a stall of over a minute while a required RO with a slow disk is at its memory quota (H6). The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
 //! data.
 //!

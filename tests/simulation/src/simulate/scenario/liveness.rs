@@ -133,6 +133,9 @@ impl Cluster {
         for node in &self.nodes {
             reports.push(health::report(node).await.ok());
         }
+        for report in reports.iter().flatten() {
+            info!(report.name, ?report.positions, ?report.replicas, ?report.memory, "status during an outage");
+        }
         if self.etcd.is_some() || reports[earlier].is_none() {
             return Some(earlier);
         }
