@@ -9,6 +9,8 @@
 //! batch. Awaited records are written at once. That shortens the time in which a killed RO loses records reported
 //! as received.
 
+mod queue;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,53 +21,21 @@ use headwater_sync::atomic::{AtomicU64, Ordering};
 use headwater_sync::thread::{self, JoinHandle};
 use headwater_sync::{Condvar, Mutex};
 
+use self::queue::{Chunk, Queue};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, FlushError};
 use crate::flush_mark::FlushMarker;
 use crate::health::DiskHealth;
 use crate::marker::Marker;
 use crate::receive::Received;
-use crate::record::{AnyRecord, Record, WORD_BYTES};
+use crate::record::{AnyRecord, WORD_BYTES};
 use crate::recovered::LogIdentity;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
 use crate::space::Throttle;
 
-/// [`LogCopy::has_room`] is false from this queue size on. The last record may exceed it.
-const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// The same within the headroom: the smallest segment.
-const THROTTLED_BYTES_MAX: usize = 64 << 10;
-/// Records that no commit waits for are batched for this long, or up to this size.
+/// Records that no commit waits for are batched for this long.
 const BATCH_WINDOW: Duration = Duration::from_millis(5);
-const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The largest buffer that is kept for reuse.
-const SPARE_BYTES_MAX: usize = 2 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Consecutive verified records of one epoch, waiting to be written.
-struct Chunk {
-    at: Lsn,
-    epoch: Epoch,
-    /// The RW's ring buffer size if the first record starts an epoch; otherwise 0.
-    ring_bytes: u64,
-    words: Vec<u64>,
-    last: LastRecord,
-    /// The newest log format among its records.
-    format: u32,
-}
-
-#[derive(Default)]
-struct Queue {
-    chunks: VecDeque<Chunk>,
-    bytes: usize,
-    /// A response depends on a queued record, so the writer skips the batch window.
-    flush_requested: bool,
-    stopping: bool,
-    /// The emptied buffer of an earlier chunk, for reuse.
-    spare: Vec<u64>,
-    /// Set while the newest segment is within the headroom (W12).
-    throttle: Option<Throttle>,
-    ignores_throttle: bool,
-}
 
 struct Shared {
     queue: Mutex<Queue>,
@@ -119,7 +89,7 @@ impl LogCopy {
         dir.replenish_reserve();
         dir.health().set_full(false);
         let shared = Arc::new(Shared {
-            queue: Mutex::default(),
+            queue: Mutex::new(Queue::new(layout.segment_bytes)),
             changed: Condvar::new(),
             persisted: AtomicU64::new(end.lsn.get()),
         });
@@ -136,7 +106,7 @@ impl LogCopy {
         let (thread_shared, mut on_persisted) = (shared.clone(), on_persisted);
         let mut flush_marker = FlushMarker::new(&path);
         let run = move || {
-            while let Some(chunks) = thread_shared.take(BATCH_WINDOW) {
+            while let Some(mut chunks) = thread_shared.take(BATCH_WINDOW) {
                 let began = Instant::now();
                 // Invariant: every file operation of this loop is timed, because a disk can hang in any of them.
                 writer.dir.health().begin_write(began);
@@ -166,7 +136,7 @@ impl LogCopy {
                 }
                 thread_shared.persisted.store(writer.end.get(), Ordering::Release);
                 on_persisted(writer.end);
-                thread_shared.reuse_buffer(chunks);
+                thread_shared.queue.lock().reuse_buffer(&mut chunks);
             }
         };
         let thread = thread::Builder::new().name("wal-copy".into()).spawn(run);
@@ -176,11 +146,7 @@ impl LogCopy {
 
     /// Whether it accepts more records; false while too much is waiting for the disk, or while that is being emptied.
     pub fn has_room(&self) -> bool {
-        let queue = self.shared.queue.lock();
-        match queue.throttle.as_ref().filter(|_| !queue.ignores_throttle) {
-            None => queue.bytes < QUEUED_BYTES_MAX,
-            Some(throttle) => queue.bytes < THROTTLED_BYTES_MAX && throttle.has_ended(),
-        }
+        self.shared.queue.lock().has_room()
     }
 
     /// Accepts the remaining records at full speed, because they may have no other copy.
@@ -190,34 +156,7 @@ impl LogCopy {
 
     /// Queues the next record, with its words as they appear in the log.
     pub fn enqueue(&self, received: &Received<AnyRecord>, header: &[u64], body: &[u64]) {
-        let format = received.record.format();
-        let mut queue = self.shared.queue.lock();
-        let before = queue.bytes;
-        queue.bytes += size_of_val(header) + size_of_val(body);
-        let wakes = before == 0 || (before < BATCH_BYTES_MAX && queue.bytes >= BATCH_BYTES_MAX);
-        let starts = match received.record {
-            AnyRecord::V1(Record::EpochStart(_, _, ring_bytes)) => Some(ring_bytes),
-            _ => None,
-        };
-        let follows = queue.chunks.back().is_some_and(|last| last.last.lsn == received.start);
-        if starts.is_some() || !follows {
-            let words = std::mem::take(&mut queue.spare);
-            queue.chunks.push_back(Chunk {
-                at: received.start,
-                epoch: received.epoch,
-                ring_bytes: starts.unwrap_or_default(),
-                words,
-                last: received.last_record(),
-                format,
-            });
-        }
-        if let Some(chunk) = queue.chunks.back_mut() {
-            chunk.words.extend_from_slice(header);
-            chunk.words.extend_from_slice(body);
-            chunk.last = received.last_record();
-            chunk.format = chunk.format.max(format);
-        }
-        drop(queue);
+        let wakes = self.shared.queue.lock().push(received, header, body);
         if wakes {
             self.shared.changed.notify_one();
         }
@@ -226,7 +165,7 @@ impl LogCopy {
     /// Has the queued records written and flushed at once, because a response depends on them.
     pub fn request_flush(&self) {
         let mut queue = self.shared.queue.lock();
-        if !queue.chunks.is_empty() && !queue.flush_requested {
+        if !queue.is_empty() && !queue.flush_requested {
             queue.flush_requested = true;
             drop(queue);
             self.shared.changed.notify_one();
@@ -262,30 +201,21 @@ impl Shared {
     /// `None` once the copy is stopping and the queue is empty.
     fn take(&self, batch_window: Duration) -> Option<VecDeque<Chunk>> {
         let mut queue = self.queue.lock();
-        while queue.chunks.is_empty() && !queue.stopping {
+        while queue.is_empty() && !queue.stopping {
             self.changed.wait(&mut queue);
         }
         let until = Instant::now() + batch_window;
-        while !queue.flush_requested
-            && !queue.stopping
-            && queue.bytes < BATCH_BYTES_MAX
-            && Instant::now() < until
-        {
+        while !queue.flush_requested && !queue.stopping && !queue.has_full_batch() && Instant::now() < until {
             self.changed.wait_until(&mut queue, until);
         }
-        (queue.bytes, queue.flush_requested) = (0, false);
-        let chunks = std::mem::take(&mut queue.chunks);
+        let chunks = queue.take_batch();
         (!chunks.is_empty()).then_some(chunks)
     }
+}
 
-    /// Keeps a written chunk's buffer, so that the next one neither grows by copying nor touches fresh pages.
-    fn reuse_buffer(&self, mut written: VecDeque<Chunk>) {
-        let Some(Chunk { mut words, .. }) = written.pop_back() else { return };
-        if words.capacity() * WORD_BYTES <= SPARE_BYTES_MAX {
-            words.clear();
-            self.queue.lock().spare = words;
-        }
-    }
+/// Keeps the unflushed log of `copy` small beside a memory quota of `quota` bytes (H6).
+pub fn fit_copy_to_quota(copy: &LogCopy, quota: u64) {
+    copy.shared.queue.lock().fit(quota);
 }
 
 struct Writer {
@@ -395,10 +325,7 @@ mod tests {
     /// E4: a record that a commit depends on goes to disk without waiting for a batch.
     #[test]
     fn an_awaited_record_skips_the_batch_window() {
-        let last = LastRecord::default();
-        let chunk =
-            Chunk { at: Lsn::ZERO, epoch: Epoch::new(1), ring_bytes: 0, words: vec![7], last, format: FIRST };
-        let queue = Mutex::new(Queue { chunks: [chunk].into(), ..Queue::default() });
+        let queue = Mutex::new(queue::tests::queue_of(1 << 20, 1, 1));
         let shared = Arc::new(Shared { queue, changed: Condvar::new(), persisted: AtomicU64::new(0) });
         let copy = LogCopy { shared: shared.clone(), thread: None };
         let (sender, batches) = std::sync::mpsc::channel();

@@ -53,6 +53,7 @@ mod compat;
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::copy::fit_copy_to_quota;
     pub use crate::data_dir::absence::{absence, can_store_absence, set_absence};
     pub use crate::data_dir::doubt::doubt_limit;
     pub use crate::data_dir::moved::{is_copied, replace_members};

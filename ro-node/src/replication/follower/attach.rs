@@ -12,6 +12,7 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
+use headwater_wal::internal::fit_copy_to_quota;
 use headwater_wal::{FileError, LogCopy, OpenError, Words};
 use tracing::{error, info, warn};
 
@@ -193,7 +194,9 @@ impl Driver {
             recent.set_flushed(lsn);
             region.ring();
         };
-        LogCopy::spawn(durable.dir.clone(), identity_of(welcome), end, on_persisted, on_failed, is_aborted)
-            .map(Some)
+        let identity = identity_of(welcome);
+        let copy = LogCopy::spawn(durable.dir.clone(), identity, end, on_persisted, on_failed, is_aborted)?;
+        fit_copy_to_quota(&copy, state.memory.plan().quota);
+        Ok(Some(copy))
     }
 }

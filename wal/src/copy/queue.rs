@@ -1,0 +1,192 @@
+//! The records that wait for an RO's disk: how many may wait, and which of them form the next batch.
+//!
+//! Each segment costs several flushes. A batch therefore has about one segment at most, so that even a slow disk
+//! regularly reports progress and makes room.
+
+use std::collections::VecDeque;
+
+use headwater_protocol::{Epoch, LastRecord, Lsn};
+
+use crate::receive::Received;
+use crate::record::{AnyRecord, Record, WORD_BYTES};
+use crate::space::Throttle;
+
+/// The queue has no room from this size on. The last record may exceed it.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The same within the headroom, and with the smallest quotas: the smallest segment.
+const QUEUED_BYTES_MIN: usize = 64 << 10;
+/// The queue takes at most this fraction of the memory quota, and so does the batch that is being written.
+const QUOTA_PARTS: u64 = 8;
+/// A batch of this size does not wait for more records.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The largest buffer that is kept for reuse.
+const SPARE_BYTES_MAX: usize = 2 << 20;
+
+/// Consecutive verified records of one epoch, waiting to be written.
+pub(super) struct Chunk {
+    pub(super) at: Lsn,
+    pub(super) epoch: Epoch,
+    /// The RW's ring buffer size if the first record starts an epoch; otherwise 0.
+    pub(super) ring_bytes: u64,
+    pub(super) words: Vec<u64>,
+    pub(super) last: LastRecord,
+    /// The newest log format among its records.
+    pub(super) format: u32,
+}
+
+impl Chunk {
+    fn bytes(&self) -> usize {
+        size_of_val(&self.words[..])
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    chunks: VecDeque<Chunk>,
+    bytes: usize,
+    bytes_max: usize,
+    segment_bytes: usize,
+    /// A response depends on a queued record, so the writer skips the batch window.
+    pub(super) flush_requested: bool,
+    pub(super) stopping: bool,
+    /// The emptied buffer of an earlier chunk, for reuse.
+    spare: Vec<u64>,
+    /// Set while the newest segment is within the headroom (W12).
+    pub(super) throttle: Option<Throttle>,
+    /// Lifts that throttle and the limit of [`Queue::fit`].
+    pub(super) ignores_throttle: bool,
+}
+
+impl Queue {
+    pub(super) fn new(segment_bytes: u64) -> Queue {
+        Queue { bytes_max: QUEUED_BYTES_MAX, segment_bytes: segment_bytes as usize, ..Queue::default() }
+    }
+
+    /// An eviction waits until all applied records are flushed (H5), and starts at half of the quota. With a larger
+    /// backlog, a slow disk would let the RO reach its quota first, and then stop it until the backlog is written (H6).
+    pub(super) fn fit(&mut self, quota: u64) {
+        self.bytes_max = ((quota / QUOTA_PARTS) as usize).clamp(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        match &self.throttle {
+            _ if self.ignores_throttle => self.bytes < QUEUED_BYTES_MAX,
+            Some(throttle) => self.bytes < QUEUED_BYTES_MIN && throttle.has_ended(),
+            None => self.bytes < self.bytes_max,
+        }
+    }
+
+    /// Whether waiting for more records would not enlarge the next batch enough to matter.
+    pub(super) fn has_full_batch(&self) -> bool {
+        self.bytes >= BATCH_BYTES_MAX.min(self.bytes_max).min(self.segment_bytes)
+    }
+
+    /// Adds the next record. Returns whether the writer must be woken.
+    pub(super) fn push(&mut self, received: &Received<AnyRecord>, header: &[u64], body: &[u64]) -> bool {
+        let format = received.record.format();
+        let was_empty = self.is_empty();
+        let had_full_batch = self.has_full_batch();
+        let starts = match received.record {
+            AnyRecord::V1(Record::EpochStart(_, _, ring_bytes)) => Some(ring_bytes),
+            _ => None,
+        };
+        let continues = |last: &Chunk| last.last.lsn == received.start && last.bytes() < self.segment_bytes;
+        if starts.is_some() || !self.chunks.back().is_some_and(continues) {
+            self.chunks.push_back(Chunk {
+                at: received.start,
+                epoch: received.epoch,
+                ring_bytes: starts.unwrap_or_default(),
+                words: std::mem::take(&mut self.spare),
+                last: received.last_record(),
+                format,
+            });
+        }
+        if let Some(chunk) = self.chunks.back_mut() {
+            chunk.words.extend_from_slice(header);
+            chunk.words.extend_from_slice(body);
+            chunk.last = received.last_record();
+            chunk.format = chunk.format.max(format);
+        }
+        self.bytes += size_of_val(header) + size_of_val(body);
+        was_empty || (!had_full_batch && self.has_full_batch())
+    }
+
+    /// Removes the oldest chunks, until they have the size of a segment.
+    pub(super) fn take_batch(&mut self) -> VecDeque<Chunk> {
+        let mut bytes = 0;
+        let mut count = 0;
+        while let Some(chunk) = self.chunks.get(count).filter(|_| bytes < self.segment_bytes) {
+            bytes += chunk.bytes();
+            count += 1;
+        }
+        let rest = self.chunks.split_off(count);
+        self.bytes -= bytes;
+        self.flush_requested &= !rest.is_empty();
+        std::mem::replace(&mut self.chunks, rest)
+    }
+
+    /// Keeps a written chunk's buffer, so that the next one neither grows by copying nor touches fresh pages.
+    pub(super) fn reuse_buffer(&mut self, written: &mut VecDeque<Chunk>) {
+        let Some(Chunk { words, .. }) = written.back_mut() else { return };
+        if words.capacity() * WORD_BYTES <= SPARE_BYTES_MAX {
+            words.clear();
+            std::mem::swap(&mut self.spare, words);
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    const SEGMENT_BYTES: u64 = 64 << 10;
+    const RECORD_WORDS: usize = 1024;
+
+    /// A queue with consecutive records, each of `words` sevens.
+    pub(in crate::copy) fn queue_of(segment_bytes: u64, records: u64, words: usize) -> Queue {
+        let mut queue = Queue::new(segment_bytes);
+        let bytes = (words * WORD_BYTES) as u64;
+        for index in 0..records {
+            let received = Received {
+                record: AnyRecord::Erasure,
+                start: Lsn::new(index * bytes),
+                end: Lsn::new((index + 1) * bytes),
+                epoch: Epoch::new(1),
+                chain: 0,
+                time_ms: 0,
+            };
+            queue.push(&received, &[], &vec![7; words]);
+        }
+        queue
+    }
+
+    #[test]
+    fn h6_a_backlog_is_written_one_segment_at_a_time() {
+        let mut queue = queue_of(SEGMENT_BYTES, 20, RECORD_WORDS);
+        queue.flush_requested = true;
+        let mut ranges = Vec::new();
+        while !queue.is_empty() {
+            assert!(queue.flush_requested, "the awaited record is still queued");
+            let batch = queue.take_batch();
+            ranges.push(batch[0].at.get() >> 10..batch[batch.len() - 1].last.lsn.get() >> 10);
+        }
+        assert_eq!(ranges, [0..64, 64..128, 128..160]);
+        assert_eq!(queue.bytes, 0);
+        assert!(!queue.flush_requested);
+    }
+
+    #[test]
+    fn h6_the_backlog_is_small_beside_the_memory_quota_until_the_link_has_ended() {
+        let mut queue = queue_of(SEGMENT_BYTES, 16, RECORD_WORDS);
+        queue.fit(2 << 20);
+        assert!(queue.has_room());
+        queue.fit(1 << 20);
+        assert!(!queue.has_room());
+        queue.ignores_throttle = true;
+        assert!(queue.has_room());
+    }
+}
