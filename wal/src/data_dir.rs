@@ -6,7 +6,7 @@
 //! | `lock` | locked by the process that has the directory open |
 //! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
 //! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode, the doubt and the absence (`data_dir/small_files.rs`) |
-//! | `pledge`, `members`, `commit`, `doubt`, `restored-commit`, `state.creating` | the same, up to log format 3 |
+//! | `pledge`, `members`, `commit`, `doubt`, `doubt-limit`, `restored-commit`, `state.creating` | the same, up to log format 3 |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
@@ -80,7 +80,7 @@ pub struct DataDir {
     changing_node: Mutex<()>,
     files: SmallFiles,
     assumed_commit: Mutex<Option<CommitMode>>,
-    /// The limit of the stored doubt. It is not stored, because an earlier release would raise the doubt and keep the limit.
+    /// The stored limit of the doubt, once recovery has checked it. A status reads it without waiting for the disk.
     doubt_limit: Mutex<Option<Lsn>>,
     /// Serializes access to the file `clock`, which has no copy and uses no spare.
     clock_file: Mutex<()>,

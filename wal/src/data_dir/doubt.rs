@@ -4,15 +4,23 @@
 //! recovery persists the doubt first.
 
 use headwater_protocol::{Epoch, Lsn};
+use serde::{Deserialize, Serialize};
 
 use super::DataDir;
-use super::small_files::DOUBT;
+use super::small_files::{DOUBT, DOUBT_LIMIT};
 use crate::durable::flushing_is_off;
 use crate::error::{FileError, Flaw, OpenError};
 use crate::flush_mark::FlushMark;
 use crate::recover::{Doubt, LogFiles, Report};
 
-/// In the epoch of [`DataDir::doubt`], no lost record ends after this LSN. Only the process that raised the doubt knows it.
+/// No record that the log has lost in `epoch` ends after `lsn`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Limit {
+    epoch: Epoch,
+    lsn: Lsn,
+}
+
+/// In the epoch of [`DataDir::doubt`], no lost record ends after this LSN. Valid once the log has been recovered.
 pub fn doubt_limit(dir: &DataDir) -> Option<Lsn> {
     *dir.doubt_limit.lock()
 }
@@ -39,6 +47,7 @@ impl DataDir {
     /// Doubts the recovered `log` if there is any sign that flushed records followed its end. If that is certain and
     /// no other member can have them, the log is corrupt, unless the directory is a copy.
     pub(crate) fn check_end(&self, log: &LogFiles, report: &Report) -> Result<(), OpenError> {
+        self.load_limit(log, report)?;
         if self.has_lost_records_after(report.end) {
             let is_alone = matches!(&self.members()?.nodes[..], [only] if only.node == self.node());
             let mark = FlushMark::read(&self.path);
@@ -66,6 +75,29 @@ impl DataDir {
         Ok(())
     }
 
+    /// Takes over the stored limit, or withdraws it.
+    ///
+    /// An earlier release keeps that limit, although it may continue the log and lose more. It erases all sentinels before
+    /// it does so, and writes none. The limit therefore holds as long as every recovery finds a sentinel.
+    fn load_limit(&self, log: &LogFiles, report: &Report) -> Result<(), OpenError> {
+        let doubt = self.doubt()?;
+        let stored: Option<Limit> = self.read_json(DOUBT_LIMIT)?;
+        let Some(stored) = stored.filter(|stored| Some(stored.epoch) == doubt) else {
+            *self.doubt_limit.lock() = None;
+            return Ok(());
+        };
+        let holds = log.history.epoch() == stored.epoch && log.flushed_limit(report)?.is_some();
+        self.set_limit(holds.then_some(stored))
+    }
+
+    fn set_limit(&self, limit: Option<Limit>) -> Result<(), OpenError> {
+        *self.doubt_limit.lock() = limit.map(|limit| limit.lsn);
+        if self.read_json::<Option<Limit>>(DOUBT_LIMIT)? != limit {
+            self.write_or_remember(DOUBT_LIMIT, &limit)?;
+        }
+        Ok(())
+    }
+
     /// Before log format 4, an RW resumes from a copy without its members, as in the earlier releases.
     fn is_copy(&self) -> bool {
         self.files.has_state() && FlushMark::read(&self.path).is_copy
@@ -77,16 +109,19 @@ impl DataDir {
         // A node persists an epoch's member list before it acknowledges anything in that epoch. A copy's list is as old as
         // its log, so any epoch and any member can have followed.
         let epoch = if is_copy { Epoch::MAX } else { log_epoch.max(members.epoch) };
+        let is_member = members.nodes.iter().any(|member| member.node == self.node());
+        let can_ask = is_member && (members.nodes.len() > 1 || is_copy);
         let stored = self.doubt()?;
-        let limit = doubt.limit.filter(|_| epoch == log_epoch);
+        let limit = doubt.limit.filter(|_| can_ask && epoch == log_epoch);
         // The limit must hold for an earlier doubt that still applies, too.
-        *self.doubt_limit.lock() = match stored {
+        let limit = match stored {
             Some(stored) if stored == epoch => doubt_limit(self).zip(limit).map(|(old, new)| old.max(new)),
             Some(stored) if stored > epoch => None,
             _ => limit,
         };
-        let is_member = members.nodes.iter().any(|member| member.node == self.node());
-        if !is_member || (members.nodes.len() == 1 && !is_copy) || stored >= Some(epoch) {
+        // This is stored first, so that no crash leaves the doubt beside the limit of one that has ended.
+        self.set_limit(limit.map(|lsn| Limit { epoch, lsn }))?;
+        if !can_ask || stored >= Some(epoch) {
             return Ok(());
         }
         tracing::warn!(why = doubt.why, "the log may have lost acknowledged records");

@@ -15,24 +15,26 @@ use headwater_protocol::{CommitMode, Epoch};
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
+use super::doubt::Limit;
 use super::node_file::NodeFile;
-use super::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, RESTORED_COMMIT, write_durably};
+use super::small_files::{COMMIT, DOUBT, DOUBT_LIMIT, MEMBERS, NODE, PLEDGE, RESTORED_COMMIT, write_durably};
 use super::state::{Texts, decode, encode};
 use super::stored_mode::StoredMode;
 use crate::error::FileError;
 use crate::segment::{STATE_COPY, remove_if_exists};
 
 type Validator = fn(&str) -> bool;
-const FILES: [(&str, Validator); 6] = [
+const FILES: [(&str, Validator); 7] = [
     (NODE, |text| NodeFile::parse(text).is_some()),
     (PLEDGE, is_json::<Pledge>),
     (MEMBERS, is_json::<WithFormats<Members>>),
     (COMMIT, is_json::<Option<CommitMode>>),
     (DOUBT, is_json::<Option<Epoch>>),
+    (DOUBT_LIMIT, is_json::<Option<Limit>>),
     (RESTORED_COMMIT, is_json::<Option<StoredMode>>),
 ];
 /// The files that a directory with one state does not have.
-const REPLACED: [&str; 6] = [STATE_COPY, MEMBERS, PLEDGE, COMMIT, DOUBT, RESTORED_COMMIT];
+const REPLACED: [&str; 7] = [STATE_COPY, MEMBERS, PLEDGE, COMMIT, DOUBT, DOUBT_LIMIT, RESTORED_COMMIT];
 
 fn is_json<T: DeserializeOwned>(text: &str) -> bool {
     serde_json::from_str::<T>(text).is_ok()

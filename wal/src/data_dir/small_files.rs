@@ -29,6 +29,7 @@ pub(super) const PLEDGE: &str = "pledge";
 pub(super) const MEMBERS: &str = "members";
 pub(super) const COMMIT: &str = "commit";
 pub(super) const DOUBT: &str = "doubt";
+pub(super) const DOUBT_LIMIT: &str = "doubt-limit";
 pub(super) const ABSENCE: &str = "absence";
 pub(super) const RESTORED_COMMIT: &str = "restored-commit";
 

@@ -154,3 +154,33 @@ fn f17_a_later_limit_does_not_narrow_a_stored_doubt() {
     crashed.overwrite(crashed.start + 50_000, &[0x5a]);
     assert_eq!(crashed.recover(), End::InDoubt);
 }
+
+impl Crashed {
+    /// A corrupt last record, after a start that has attached to an RW and thereby erased it.
+    fn in_doubt_and_continued() -> Crashed {
+        let crashed = Crashed::new(false, 100_000);
+        crashed.overwrite(crashed.start + 50_000, &[0x5a]);
+        let dir = std::sync::Arc::new(DataDir::open(crashed.dir.path()).unwrap());
+        let log = dir.recover_log("test", None, &mut |_, _| Ok(())).unwrap().unwrap();
+        drop(LogCopy::spawn(dir, log.identity, log.end, |_| {}, |error| panic!("{error}"), || false));
+        crashed
+    }
+}
+
+#[test]
+fn f17_the_limit_of_a_doubt_outlasts_restarts() {
+    let crashed = Crashed::in_doubt_and_continued();
+    for _ in 0..2 {
+        assert_eq!(crashed.recover(), End::InDoubtUpTo(crashed.end));
+    }
+}
+
+#[test]
+fn f17_a_stored_limit_ends_once_an_earlier_release_may_have_continued_the_log() {
+    let crashed = Crashed::in_doubt_and_continued();
+    let with_sentinel = fs::read(segment(&crashed.dir)).unwrap();
+    crashed.zero(crashed.start, LARGE_SEGMENT_BYTES);
+    assert_eq!(crashed.recover(), End::InDoubt);
+    fs::write(segment(&crashed.dir), with_sentinel).unwrap();
+    assert_eq!(crashed.recover(), End::InDoubt);
+}
