@@ -167,13 +167,15 @@ pub fn run_epoch(
     let timekeeper = retention::timekeeper::Timekeeper::open(&initial);
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let needs_format = initial_format::prepare(&initial, config.log_format_max).map_err(OpenError::from)?;
+    let previous_end = initial.end;
     let (wal, appender, log_region) = open_wal(config, initial, options)?;
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
     let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max);
     let writer = Arc::new(writer.with_memory(host.memory().clone()));
     writer.gate.limit(config.log_format_max);
-    let committer = new_committer(config, &wal, &log, &writer, &table_region);
+    let committer =
+        Arc::new(new_committer(config, &wal, &log, &writer, &table_region).continuing(previous_end));
     let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
     // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
     if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas))
@@ -321,7 +323,7 @@ fn new_committer(
     log: &Arc<ShardLog>,
     writer: &Arc<Writer>,
     table_region: &Arc<Region>,
-) -> Arc<Committer> {
+) -> Committer {
     let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
     let embedded = Embedded::new(config.embedded_max.into(), config.embedded_read_leases == Switch::On);
     let replicas = Arc::new(Replicas::new(embedded));
@@ -330,7 +332,7 @@ fn new_committer(
         refuse_when_short: config.commit_when_short == WhenShort::Refuse,
         read_lease_us: config.read_lease_duration.as_micros() as u64,
     };
-    Arc::new(Committer::new(writer.clone(), table, log.clone(), replicas, wal.clone(), settings))
+    Committer::new(writer.clone(), table, log.clone(), replicas, wal.clone(), settings)
 }
 
 /// Loads the member list and persists the default commit mode.

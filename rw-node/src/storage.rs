@@ -92,8 +92,7 @@ impl Role for RwLog {
     }
 
     fn checkpoint_start(&self) -> Option<Metadata> {
-        // No checkpoint until the ROs have confirmed the recovered log, because a failover could still lose its records.
-        self.committer.is_confirmed().then(|| self.wal.identity().metadata(self.committer.last()))
+        self.committer.checkpoint_start().map(|start| self.wal.identity().metadata(start))
     }
 
     fn delete_log(&self, before: Lsn) -> Result<(), FileError> {

@@ -97,6 +97,8 @@ pub(crate) struct Committer {
     pub(crate) stages: Stages,
     /// The last applied record, at which a checkpoint can begin.
     last: Mutex<LastRecord>,
+    /// The last record of the previous epoch, if it is known to be committed.
+    inherited: Option<LastRecord>,
     /// Held while a batch goes through the steps. Read leases are granted and ended only under it (L4).
     commit_lock: Mutex<()>,
     /// Held only briefly, so that a status does not wait for a batch (C2). Never taken before `commit_lock`.
@@ -136,9 +138,16 @@ impl Committer {
             visible,
             stages,
             last,
+            inherited: None,
             commit_lock: Mutex::new(()),
             read_leases,
         }
+    }
+
+    /// Notes that the previous epoch ends with `end`.
+    pub(crate) fn continuing(self, end: LastRecord) -> Committer {
+        let is_committed = Lsn::ZERO < end.lsn && end.lsn <= self.published();
+        Committer { inherited: is_committed.then_some(end), ..self }
     }
 
     /// The LSN up to which all steps are complete. Responses wait for it.
@@ -160,6 +169,11 @@ impl Committer {
 
     pub(crate) fn last(&self) -> LastRecord {
         *self.last.lock()
+    }
+
+    /// Where a checkpoint can begin. `None` while the state has records that a failover could still lose.
+    pub(crate) fn checkpoint_start(&self) -> Option<LastRecord> {
+        if self.is_confirmed() { Some(self.last()) } else { self.inherited }
     }
 
     /// Whether the recovered log is committed. No later record commits before it.

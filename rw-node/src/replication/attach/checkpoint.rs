@@ -83,11 +83,13 @@ impl Attacher {
         Ok(())
     }
 
-    /// A checkpoint has only committed records, and commits may depend on the ROs that wait for it. This RW then steps
-    /// down, so that a node with a valid log can take over.
+    /// A checkpoint has only committed records. If it needs others, their commit may depend on the ROs that wait for it.
+    /// This RW then steps down, so that a node with a valid log can take over.
     fn request_checkpoint(&self, needed: Lsn) {
+        let starting_there = self.wal.history().current().filter(|epoch| epoch.start == needed);
+        let needed = starting_there.map_or(needed, |epoch| epoch.previous_end);
         self.wal.dir().request_checkpoint(needed);
-        let is_possible = self.committer.is_confirmed() && self.committer.last().lsn >= needed;
+        let is_possible = self.committer.checkpoint_start().is_some_and(|start| start.lsn >= needed);
         let blocked_since = {
             let since = &mut self.corruption.lock().blocked_since;
             *since = (needed > Lsn::ZERO && !is_possible).then(|| since.unwrap_or_else(Instant::now));

@@ -3,8 +3,9 @@
 use std::fs;
 
 use headwater_client::Promotion;
-use headwater_protocol::Epoch;
-use headwater_tests::cluster::{Cluster, eventually};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{CommitMode, Epoch, ShardName};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::promotion::promote;
 
@@ -93,13 +94,36 @@ async fn f18_a_promoted_ro_with_a_zeroed_last_block_keeps_its_followers() {
     assert!(!cluster.nodes().any(is_quarantined));
 }
 
-/// It can write no checkpoint before an RO has attached, and the only running RO needs the corrupt record.
+/// No commit is possible before the only other running node has attached, and that node needs the corrupt record.
+#[tokio::test(flavor = "multi_thread")]
+async fn f18_a_new_rw_with_only_committed_records_replaces_its_corrupt_log_before_any_commit() {
+    let etcd = Etcd::start().await;
+    let mut cluster = with_a_lagging_node(&[("etcd", etcd.endpoint()), ("etcd-ttl", "5s")]).await;
+    let [rw, damaged, lagging] = three(&mut cluster);
+    Damage::FlipBit.at_entry(damaged, 20);
+    rw.kill();
+    lagging.start().await;
+    damaged.logged("corrupt log; a new checkpoint replaces it").await;
+    write(damaged, 60..61, BYTES).await;
+    rw.start().await;
+    assert_recovers(&cluster, Epoch::new(1), 61, BYTES).await;
+    assert!(!cluster.nodes().any(is_quarantined));
+}
+
+/// The same, but a checkpoint would have a record that may not be committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn f18_a_new_rw_that_cannot_feed_its_ros_steps_down() {
     let etcd = Etcd::start().await;
     let mut cluster = with_a_lagging_node(&[("etcd", etcd.endpoint()), ("etcd-ttl", "5s")]).await;
     let [rw, damaged, lagging] = three(&mut cluster);
     Damage::FlipBit.at_entry(damaged, 20);
+    let client = rw.client(PATIENCE).await.with_commit(CommitMode::Flushed(2));
+    let other = ShardName::new("other").unwrap();
+    let is_pending = |ro: &NodeStatus| ro.positions.received > ro.positions.applied;
+    tokio::select! {
+        written = client.append(&other, "uncommitted".into()) => panic!("{written:?}"),
+        _ = damaged.until("the RO has an uncommitted record", is_pending) => {}
+    }
     rw.kill();
     lagging.start().await;
     damaged.logged("corrupt log keeps the ROs from attaching; stepping down").await;
