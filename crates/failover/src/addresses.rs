@@ -39,6 +39,16 @@ impl StartingNode<'_> {
         list
     }
 
+    /// Whether the node may be part of a drill, because its `peers` name no address of the `confirmed` list. A non-voter
+    /// cannot tell whether it has moved, so it counts only as a known copy.
+    pub fn may_be_in_drill(&self, confirmed: &Members) -> bool {
+        let is_listed = confirmed.nodes.iter().any(|member| member.node == self.id);
+        let is_copy_of_member = self.is_copy && !confirmed.nodes.is_empty();
+        self.has_peers
+            && (is_listed || is_copy_of_member)
+            && confirmed.nodes.iter().all(|member| is_unknown_address(&member.address))
+    }
+
     fn may_have_moved(&self, stored: &Members) -> bool {
         // The name identifies a node that has taken a new id (F3). A non-voter has no entry.
         let has_listed_id = stored.nodes.iter().any(|member| member.node == self.id);

@@ -18,12 +18,14 @@
 //! | `absence` | Which detached members an RW records as absent. | F17 |
 //! | `leaving` | What a member does that has restarted with `voter` off. | F20 |
 //! | `addresses` | Which stored addresses a moved or copied node may use. | F24 |
+//! | `drill` | Whether such a node may use an etcd that its original has used. | F24 |
 //! | [`leader_lease`] | Whether the RW may serve without that key. | E3 |
 
 mod absence;
 mod addresses;
 pub mod commit_mode;
 mod compat;
+mod drill;
 pub mod election;
 pub mod floor;
 pub mod leader_lease;
@@ -44,5 +46,6 @@ pub use view::{NodeRole, NodeView};
 pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+    pub use crate::drill::{DrillDetector, EtcdAccess};
     pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
 }

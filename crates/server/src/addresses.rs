@@ -10,7 +10,9 @@ use tracing::warn;
 use crate::config::Config;
 
 /// Runs before anything else reads the member list. Every later reader can therefore trust its addresses.
-pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<(), OpenError> {
+///
+/// Returns whether the node may be part of a drill.
+pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<bool, OpenError> {
     let node = StartingNode {
         id: dir.node(),
         name: &host.common.name,
@@ -21,8 +23,9 @@ pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<(),
     };
     let stored = dir.members_with_formats()?;
     let confirmed = node.confirm_addresses(&stored.value);
+    let may_be_in_drill = node.may_be_in_drill(&confirmed);
     if confirmed == stored.value {
-        return Ok(());
+        return Ok(may_be_in_drill);
     }
     if let Some(own) = stored.value.nodes.iter().find(|member| member.node == node.id) {
         warn!(
@@ -31,5 +34,6 @@ pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<(),
             "this node has a new address; finding the members only through `peers`, `rw` and etcd"
         );
     }
-    Ok(replace_members(dir, &stored.with(confirmed))?)
+    replace_members(dir, &stored.with(confirmed))?;
+    Ok(may_be_in_drill)
 }

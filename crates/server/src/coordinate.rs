@@ -1,5 +1,6 @@
 //! Automatic failover: executes the decisions of [`headwater_failover::election`] against etcd.
 
+mod drill;
 mod handover;
 mod holder;
 mod leader_key;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use tracing::info;
 use uuid::Uuid;
 
+use self::drill::DrillGuard;
 use self::leader_key::{Claim, LeaderKey};
 use self::membership::KnownMembers;
 use self::standby::Standby;
@@ -39,6 +41,7 @@ const RETRY: Duration = Duration::from_millis(250);
 pub(crate) struct Coordination {
     coordinator: Coordinator,
     key: Arc<LeaderKey>,
+    drill_guard: Arc<DrillGuard>,
     /// The advertised address.
     address: String,
     current: Current,
@@ -55,6 +58,7 @@ impl Coordination {
         config: &Config,
         host: &Host,
         dir: Option<&Arc<DataDir>>,
+        may_be_in_drill: bool,
     ) -> Result<Option<Arc<Coordination>>, Error> {
         let endpoints: Vec<String> = config.etcd_endpoints().map(str::to_owned).collect();
         if endpoints.is_empty() {
@@ -66,11 +70,14 @@ impl Coordination {
         let coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
         coordinator.set_affiliation(Affiliation::Joining);
         let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
+        let drill_guard = Arc::new(DrillGuard::new(coordinator.clone(), host, may_be_in_drill));
         let probed = coordinator.clone();
-        host.current.set_etcd_probe(move || probed.failure());
+        let probed_guard = drill_guard.clone();
+        host.current.set_etcd_probe(move || probed_guard.refusal().or_else(|| probed.failure()));
         Ok(Some(Arc::new(Coordination {
             key: Arc::new(LeaderKey::new(coordinator.clone(), host, node)),
             coordinator,
+            drill_guard,
             address: host.address.clone(),
             current: host.current.clone(),
             peers: Peers::of(host),
@@ -87,6 +94,9 @@ impl Coordination {
     /// Waits until this node holds the leader key for `epoch`. Returns false if it is superseded or stopped.
     /// `followed` is the last epoch of its log.
     pub(crate) async fn may_start_epoch(&self, followed: Epoch, epoch: Epoch, stop: &Stop) -> bool {
+        if !self.drill_guard.allows_etcd().await {
+            return false;
+        }
         let (started, mut reason) = (Instant::now(), LastReason::default());
         let held = self.key.held();
         while !stop.is_stopped() && held.as_ref().is_none_or(|lease| lease.holds()) {
@@ -131,10 +141,16 @@ impl Coordination {
 
     /// Runs during the RO role: follows the leader key's holder, and campaigns when the key is vacant.
     pub(crate) async fn stand_by(self: Arc<Self>, stop: Stop) {
+        let take_part = async {
+            while !self.drill_guard.allows_etcd().await {
+                tokio::time::sleep(self.coordinator.ttl()).await;
+            }
+            Standby::new(&self).run().await;
+        };
         tokio::select! {
             biased;
             () = stop.stopped() => {}
-            () = Standby::new(&self).run() => {}
+            () = take_part => {}
         }
         self.current.set_election(ElectionStatus::default());
     }

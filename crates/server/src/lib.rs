@@ -160,6 +160,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         None => None,
     };
     host.remove_ready_file()?;
+    let mut may_be_in_drill = false;
     if let Some(dir) = &dir {
         // An error is ignored here, because recovery reports it.
         let is_shared =
@@ -170,10 +171,10 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
                  the node with offload_above off until it has none".into(),
             ).into());
         }
-        addresses::confirm(&host, &config, dir)?;
+        may_be_in_drill = addresses::confirm(&host, &config, dir)?;
         data_dir_watch::spawn(&host, dir);
     }
-    let coordination = Coordination::of(&config, &host, dir.as_ref())?;
+    let coordination = Coordination::of(&config, &host, dir.as_ref(), may_be_in_drill)?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
     let node = Node {
         program,

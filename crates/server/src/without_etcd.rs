@@ -22,7 +22,12 @@ pub(crate) enum Affiliation {
 pub(crate) enum Coordination {}
 
 impl Coordination {
-    pub(crate) fn of(_: &Config, _: &Host, _: Option<&Arc<DataDir>>) -> Result<Option<Arc<Self>>, RunError> {
+    pub(crate) fn of(
+        _: &Config,
+        _: &Host,
+        _: Option<&Arc<DataDir>>,
+        _: bool,
+    ) -> Result<Option<Arc<Self>>, RunError> {
         Ok(None)
     }
 

@@ -1,6 +1,10 @@
 //! F24.
 
-use headwater_failover::internal::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+use std::time::Duration;
+
+use headwater_failover::internal::{
+    DrillDetector, EtcdAccess, StartingNode, addresses_to_ask, is_isolated, is_same_list,
+};
 use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::internal::{is_unknown_address, unknown_address};
@@ -212,4 +216,47 @@ fn f3_a_renamed_copy_of_the_rw_neither_fences_it_nor_has_its_whole_log() {
         assert_eq!(attempt.must_be_down(nodes.iter()), suspects);
         assert!(!attempt.choose(&promises(&nodes)).unwrap().lossless);
     }
+}
+
+#[test]
+fn f24_only_a_node_whose_peers_name_no_member_may_be_in_a_drill() {
+    let may_be_in_drill = |node: StartingNode<'_>| node.may_be_in_drill(&node.confirm_addresses(&members(3)));
+    let non_voter = StartingNode { id: id(7), name: "reader", ..moved() };
+    assert!(may_be_in_drill(moved()));
+    assert!(may_be_in_drill(StartingNode { is_copy: true, ..non_voter }));
+    assert!(!may_be_in_drill(non_voter));
+    assert!(!may_be_in_drill(StartingNode { address: "host1", is_copy: true, ..moved() }));
+    assert!(!may_be_in_drill(StartingNode { configured: &["host2".to_owned()], ..moved() }));
+    assert!(!may_be_in_drill(StartingNode { has_peers: false, is_copy: true, ..moved() }));
+}
+
+/// The decisions for what etcd shows in consecutive TTLs. `None` is an outage of etcd.
+fn etcd_access(observations: &[Option<&[&str]>]) -> Vec<EtcdAccess> {
+    let ttl = Duration::from_secs(5);
+    let mut detector = DrillDetector::default();
+    let decide = |(count, running): (u32, &Option<&[&str]>)| match running {
+        Some(running) => {
+            let running = Vec::from_iter(running.iter().map(ToString::to_string));
+            detector.observe(&running, &["far1".to_owned()], ttl * count, ttl)
+        }
+        None => detector.miss(),
+    };
+    (0..).zip(observations).map(decide).collect()
+}
+
+#[test]
+fn f24_a_moved_node_uses_etcd_once_the_old_nodes_have_left_it() {
+    use EtcdAccess::*;
+    let old: Option<&[&str]> = Some(&["host1"]);
+    assert_eq!(etcd_access(&[old, Some(&[])]), [Undecided, Granted]);
+    assert_eq!(etcd_access(&[Some(&["host2", "far1"])]), [Granted]);
+    assert_eq!(etcd_access(&[old, None, None, old, Some(&[])])[3..], [Undecided, Granted]);
+}
+
+#[test]
+fn f24_a_drill_stays_out_of_etcd_during_an_outage_of_its_original() {
+    use EtcdAccess::*;
+    let old: Option<&[&str]> = Some(&["host1"]);
+    let access = etcd_access(&[old, old, old, old, Some(&[]), None, Some(&["far1"])]);
+    assert_eq!(access[2..], [Undecided, Refused, Refused, Refused, Granted]);
 }

@@ -138,6 +138,42 @@ async fn f24_a_drill_with_its_own_etcd_leaves_the_running_original_alone() {
     assert_eq!((exit, &written["seqno"]), (0, &5.into()), "{written}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn f24_a_drill_that_keeps_the_originals_etcd_stays_out_of_it_and_says_so() {
+    let etcd = Etcd::start().await;
+    let mut original = start_with_reader(&[FLUSHED, ("etcd", etcd.endpoint())]).await;
+    original.nodes().for_each(Node::pause);
+    let mut drill = copy_cluster(&original, copy_all);
+    original.nodes().for_each(Node::resume);
+    let before = serving(&original).await;
+
+    let peers = voter_addresses(&drill);
+    set_all(&mut drill, "peers", &peers);
+    set_all(&mut drill, "etcd", etcd.endpoint());
+    nodes_mut(&mut drill).for_each(Node::spawn);
+    for node in drill.nodes() {
+        node.logged("the original of this copy uses the same etcd").await;
+        assert!(node.status().await.upstream.is_none_or(|link| !link.connected));
+    }
+    let (_, status) = headwater(&[], &["--nodes", &peers, "status"]).await;
+    assert!(status["problems"].to_string().contains("give it another `etcd`"), "{status}");
+    // An operator's promotion would otherwise preempt the original's RW.
+    headwater(&[], &["--nodes", &peers, "--deadline", "5s", "promote"]).await;
+    for node in drill.nodes() {
+        node.until("it is an RO", |status| status.role == Role::Ro).await;
+    }
+    let after = serving(&original).await;
+    assert_eq!(after.epoch, before.epoch);
+    assert_eq!(after.members, before.members);
+    assert_eq!(after.replicas.len(), 3);
+
+    nodes_mut(&mut original).for_each(|node| node.kill());
+    nodes_mut(&mut drill).for_each(|node| node.kill());
+    nodes_mut(&mut drill).for_each(Node::spawn);
+    serving(&drill).await;
+    assert_entries(&drill, 5).await;
+}
+
 async fn drill_with_peers(copy_dir: CopyDir) {
     let mut original = start_with_reader(&[FLUSHED]).await;
     let tripwires = Tripwires::replace(&mut original);
