@@ -32,7 +32,8 @@
 //! - After recovery, all nodes must have the same state, with every acknowledged write, and no corrupt history file.
 //! - Writes and strong reads must resume while the faults last, if enough nodes can work together. They may wait for an
 //!   absent member only if their segment files leave room for an acknowledged write that none of them has (F17).
-//!   A torn log's end counts as unknown after a second start, and a recorded absence is required only after a single fault.
+//!   Without etcd, they may also wait if a torn log has moved the role to a node that an injected fault then affects. The
+//!   report counts both kinds, as `justified_waits` and `waits_for_operator`.
 //! - When a turn's faults end, the cluster must recover without an operator, unless one had started a promotion.
 //! - With etcd, no operator ever helps. A single fault of one host or link may stop writes for at most `etcd_ttl` plus
 //!   3 s of virtual time, 2 s after a kill, or 8 s with a slow disk. A fault on one RO must cause no failover.
@@ -46,8 +47,7 @@
 //!   the same commit mode and no new problem in its status, and must then fail over. Neither a drill's nodes nor its
 //!   clients may connect to the original. One more turn follows.
 //!
-//! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. Nor do
-//! they excuse a stall of over a minute while a required RO with a slow disk is at its memory quota (H6). The
+//! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost
 //! data.
 //!

@@ -33,6 +33,7 @@ struct Report {
     failovers: u32,
     liveness_checks: u32,
     justified_waits: u32,
+    waits_for_operator: u32,
     /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
     outage_ms_max: BTreeMap<String, u64>,
     committed: usize,
@@ -137,6 +138,7 @@ impl Report {
                 self.failovers += outcome.failovers;
                 self.liveness_checks += outcome.liveness_checks;
                 self.justified_waits += outcome.justified_waits;
+                self.waits_for_operator += outcome.waits_for_operator;
                 keep_longest(&mut self.outage_ms_max, outcome.outage_ms);
                 self.committed += outcome.committed;
                 self.strong_reads += outcome.strong_reads;

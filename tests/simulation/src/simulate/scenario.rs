@@ -2,6 +2,7 @@
 
 mod accidents;
 mod application;
+mod availability;
 mod cluster_rollback;
 mod damage;
 mod doubt;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use headwater_client::{Client, Options, Promoted, Promotion, PromotionError, ReadFrom};
 use headwater_harness::accidents::{Accident, Disk, Recovery, Testbed};
-use headwater_harness::cluster::Node;
+use headwater_harness::cluster::{Node, eventually};
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
@@ -33,6 +33,11 @@ impl Cluster {
             tokio::time::sleep_until(self.key_restored_at.into()).await;
         }
         let rw = self.heal().await?;
+        if accident == Accident::CommitModeChange {
+            // It also refuses until it has noticed that its disk has room again.
+            let has_room = async || (!self.nodes[rw].status().await.disk_full).then_some(());
+            eventually("the RW's disk has room", has_room).await;
+        }
         info!(name, rw, "injecting an accident");
         self.count(name);
         accident.inject(self, load, rw).await.map_err(|why| format!("{name}: {why}"))

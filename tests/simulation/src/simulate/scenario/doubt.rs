@@ -8,6 +8,7 @@ use std::path::Path;
 
 use headwater_harness::health;
 use headwater_protocol::Lsn;
+use headwater_protocol::replication::Member;
 use headwater_protocol::status::{LogPosition, NodeReport};
 use tracing::info;
 
@@ -26,7 +27,6 @@ const UNBOUNDED: Lsn = Lsn::new(u64::MAX);
 pub(super) struct Evidence {
     /// The node had flushed nothing beyond this LSN.
     flushed_max: Lsn,
-    starts: u32,
 }
 
 impl Evidence {
@@ -34,13 +34,6 @@ impl Evidence {
     pub(super) fn collect(&mut self, data_dir: &Path) {
         self.flushed_max =
             self.flushed_max.max(kernel::outside(|| first_sentinel(data_dir)).unwrap_or(UNBOUNDED));
-        self.starts += 1;
-    }
-
-    /// Whether a log that now ends at `end` may have had a record after `best`.
-    fn may_have_lost(self, end: Lsn, best: Lsn) -> bool {
-        // The sentinel of a torn log does not survive a second start.
-        self.flushed_max > if self.starts > 1 { end } else { best }
     }
 }
 
@@ -67,6 +60,20 @@ pub(super) fn log_end(report: &NodeReport) -> Option<LogPosition> {
     report.failover.as_ref()?.epochs.last().copied()
 }
 
+/// Whether the last RW has recorded that the members without a report confirmed nothing after `best`.
+fn has_absence_of_others(reports: &[NodeReport], best: LogPosition) -> bool {
+    let is_present = |member: &Member| reports.iter().any(|report| report.node == member.node);
+    let knows_no_later_epoch = reports.iter().all(|report| report.members.epoch <= best.epoch);
+    let covers_others = |report: &NodeReport| {
+        let Some(absence) = report.failover.as_ref().and_then(|failover| failover.absence.as_ref()) else {
+            return false;
+        };
+        let is_covered = |member: &Member| is_present(member) || absence.nodes.contains(&member.node);
+        absence.epoch == best.epoch && absence.lsn <= best.lsn && report.members.nodes.iter().all(is_covered)
+    };
+    knows_no_later_epoch && reports.iter().any(covers_others)
+}
+
 impl Cluster {
     /// Whether the members in `group` could lose an acknowledged write if they continued without the others.
     pub(super) async fn could_lose_a_write(&self, group: &[usize], faults: &[Fault]) -> bool {
@@ -82,8 +89,10 @@ impl Cluster {
         let Some(best) = reports.iter().filter_map(log_end).max_by_key(|end| (end.epoch, end.lsn)) else {
             return false;
         };
-        // The RW has recorded that the third member confirmed nothing. Older log formats have no such record.
-        if faults == [Fault::BlackoutWhileOneIsDown] && !self.has(Feature::FormatUpgrade) {
+        // The RW has had time to record that the third member confirmed nothing. Older log formats have no such record.
+        let must_have_absence =
+            faults == [Fault::BlackoutWhileOneIsDown] && !self.has(Feature::FormatUpgrade);
+        if must_have_absence || has_absence_of_others(&reports, best) {
             return false;
         }
         // A later write was acknowledged only if its RW and `replicas` other members had it.
@@ -93,7 +102,7 @@ impl Cluster {
             let evidence = self.evidence[node];
             info!(node, %end, ?evidence, best = %best.lsn, "checking whether a write is at risk");
             let doubt = report.failover.as_ref().and_then(|failover| failover.doubt);
-            if doubt >= Some(best.epoch) && evidence.may_have_lost(end, best.lsn) {
+            if doubt >= Some(best.epoch) && evidence.flushed_max > best.lsn {
                 possible_holders += 1;
             } else if report.node == best.rw
                 && reports.iter().all(|report| report.members.epoch <= best.epoch)

@@ -9,13 +9,13 @@ use headwater_client::{Cas, ClientError};
 use headwater_harness::cluster::Node;
 use headwater_harness::health;
 use headwater_harness::load::Load;
+use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
 use tracing::info;
 
-use super::doubt::log_end;
 use super::faults::Fault;
-use super::{CLIENTS, Cluster, ETCD_TTL, LEASE, NODES, PATIENCE};
+use super::{Cluster, ETCD_TTL, LEASE, NODES, PATIENCE};
 use crate::kernel::{self, ProcessState};
 
 /// The pause between two writes of a probe, and between two checks.
@@ -36,7 +36,7 @@ const WAIT_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 enum NoService {
     /// The cluster is right to wait for an absent member.
     WriteAtRisk,
-    /// Without etcd, the role has moved to a node that a fault affects, so the cluster needs an operator.
+    /// Without etcd, the role has moved to a node that an injected fault keeps from serving, so the cluster needs an operator.
     RwLost,
     Failed(String),
 }
@@ -77,7 +77,10 @@ impl Cluster {
                 self.outcome.justified_waits += 1;
                 return Ok(None);
             }
-            Err(NoService::RwLost) => return Ok(None),
+            Err(NoService::RwLost) => {
+                self.outcome.waits_for_operator += 1;
+                return Ok(None);
+            }
             Err(NoService::Failed(why)) => return Err(format!("liveness, during {faults:?}: {why}")),
         };
         self.outcome.liveness_checks += 1;
@@ -96,80 +99,6 @@ impl Cluster {
             ));
         }
         Ok(Some(outage))
-    }
-
-    /// The sets of nodes that could serve: a possible RW, and those that can follow it.
-    fn viable_groups(&self, rw: usize) -> Vec<Vec<usize>> {
-        let replicas = usize::from(self.features.commit.replicas());
-        let is_running = |process| kernel::state(process) == ProcessState::Running;
-        let is_able = |node: &usize| {
-            let reaches_etcd = self.etcd.is_none_or(|etcd| {
-                is_running(etcd) && kernel::is_linked(self.site.host(*node), self.site.etcd_host)
-            });
-            let disk = self.disks[*node];
-            is_running(self.processes[*node]) && !disk.is_full && !disk.hangs && reaches_etcd
-        };
-        let can_be_rw = |node: &usize| {
-            (self.etcd.is_some() || *node == rw) && kernel::is_linked(self.site.host(*node), CLIENTS)
-        };
-        let group_of = |node: usize| {
-            let is_linked = |other: &usize| kernel::is_linked(self.site.host(node), self.site.host(*other));
-            Vec::from_iter((0..NODES).filter(is_able).filter(is_linked))
-        };
-        // An election needs a promotion quorum, and then a commit quorum.
-        let size_min = if self.etcd.is_some() { (replicas + 1).max(NODES - replicas) } else { replicas + 1 };
-        (0..NODES)
-            .filter(is_able)
-            .filter(can_be_rw)
-            .map(group_of)
-            .filter(|group| group.len() >= size_min)
-            .collect()
-    }
-
-    /// F17. Without etcd, a torn log moves the role away from its RW and back. Returns the node that has it now, or none if
-    /// it has moved from `earlier` to a node that cannot serve.
-    async fn expected_rw(&self, earlier: usize) -> Option<usize> {
-        let mut reports = Vec::new();
-        for node in &self.nodes {
-            reports.push(health::report(node).await.ok());
-        }
-        for report in reports.iter().flatten() {
-            info!(report.name, ?report.positions, ?report.replicas, ?report.memory, "status during an outage");
-        }
-        if self.etcd.is_some() || reports[earlier].is_none() {
-            return Some(earlier);
-        }
-        let latest = reports.iter().flatten().filter_map(log_end).max_by_key(|end| end.epoch)?;
-        let rw = reports
-            .iter()
-            .position(|report| report.as_ref().is_some_and(|report| report.node == latest.rw))?;
-        (rw == earlier || !self.viable_groups(rw).is_empty()).then_some(rw)
-    }
-
-    /// F17. Whether each of the groups that could serve would risk an acknowledged write.
-    async fn must_wait(&self, rw: usize, faults: &[Fault]) -> bool {
-        let groups = self.viable_groups(rw);
-        for group in &groups {
-            if !self.could_lose_a_write(group, faults).await {
-                return false;
-            }
-        }
-        !groups.is_empty()
-    }
-
-    /// The availability that `docs/internals/failover.md` and `docs/operations/etcd.md` promise.
-    fn must_be_available(&self, rw: usize, faults: &[Fault]) -> bool {
-        let can_serve = !self.viable_groups(rw).is_empty();
-        let is_partitioned = (0..NODES)
-            .any(|node| !kernel::is_linked(self.site.host(node), self.site.host((node + 1) % NODES)));
-        match faults {
-            _ if self.etcd.is_none() => !faults.contains(&Fault::Promotion) && can_serve,
-            // Real nodes that share memory are on one host, and cannot be partitioned.
-            _ if is_partitioned && self.transports.contains(&"shm") => false,
-            // Every member confirms the RW.
-            [only] if only.is_about_etcd() => true,
-            _ => can_serve,
-        }
     }
 
     /// Waits until a write that is sent after `hold` commits, and the workload's clients have found the RW too. Returns
@@ -192,7 +121,11 @@ impl Cluster {
         let served = async {
             let has_written = || acknowledged.get().sent > began + hold;
             while !self.supervise_until(WAIT_CHECK_INTERVAL, has_written).await? {
-                let Some(rw) = self.expected_rw(rw).await else { return Err(NoService::RwLost) };
+                let reports = self.log_statuses().await;
+                let rw = self.expected_rw(rw, &reports);
+                if self.etcd.is_none() && self.viable_groups(rw).is_empty() {
+                    return Err(NoService::RwLost);
+                }
                 if self.must_wait(rw, faults).await {
                     return Err(NoService::WriteAtRisk);
                 }
@@ -217,6 +150,18 @@ impl Cluster {
             served = served => served.map(|()| acknowledged.get().longest_gap),
             (never, ..) = probes => match never {},
         }
+    }
+
+    /// The statuses of the nodes that respond.
+    async fn log_statuses(&self) -> Vec<NodeReport> {
+        let mut reports = Vec::new();
+        for node in &self.nodes {
+            reports.extend(health::report(node).await.ok());
+        }
+        for report in &reports {
+            info!(report.name, ?report.positions, ?report.replicas, ?report.memory, "status during an outage");
+        }
+        reports
     }
 
     /// Returns whether `is_done` holds within `limit`. Meanwhile restarts each node that ends, as a supervisor would.
