@@ -152,6 +152,14 @@ fn two_nodes_rarely_have_to_wait_for_the_third_after_a_power_loss() {
     assert!(count("justified_waits") * 3 < count("liveness_checks"));
 }
 
+/// H6. Every commit needs that RO, and its quota is far smaller than the log that could wait for its disk.
+#[test]
+fn an_ro_with_a_slow_disk_and_a_small_quota_only_slows_the_writes() {
+    let features = "--commit received:2 --features etcd,eviction,idle-shards";
+    let outcome = passes(&format!("--seed 2 --turns 4 --accidents 0 --faults slow-disk {features}"));
+    assert_eq!(outcome["liveness_checks"], 4);
+}
+
 #[test]
 fn damaged_nodes_and_archives_cost_no_write() {
     let outcome = passes(
