@@ -288,8 +288,11 @@ impl Layout {
             file.write_all_at(&header.encode(), 0).map_err(FileError::of("write", &temp))?;
             file.write_all_at(bytemuck::cast_slice(records), self.offset(header.first))
                 .map_err(FileError::of("write", &temp))?;
-            self.write_sentinel(&file, header.first.advance(size_of_val(records) as u64))
-                .map_err(FileError::of("write", &temp))?;
+            // Inside a block, zeros suffice to show the end.
+            let end = header.first.advance(size_of_val(records) as u64);
+            if end.get().is_multiple_of(BLOCK_BYTES as u64) {
+                self.write_sentinel(&file, end).map_err(FileError::of("write", &temp))?;
+            }
             flush_all(&file).map_err(FileError::of("flush", &temp))?;
             fs::rename(&temp, &path).map_err(FileError::of("rename a file to", &path))
         });
@@ -301,9 +304,9 @@ impl Layout {
         self.sync_dir()
     }
 
-    /// Proves that the log ends at `end`, if that is a block boundary inside `file`. Elsewhere, zeros show it.
+    /// Proves that the log ends at `end`, if that is inside `file`.
     pub(crate) fn write_sentinel(&self, file: &File, end: Lsn) -> std::io::Result<()> {
-        if end == self.first(end) || !end.get().is_multiple_of(BLOCK_BYTES as u64) {
+        if end == self.first(end) {
             return Ok(());
         }
         file.write_all_at(&sentinel::at(end).to_le_bytes(), self.offset(end))
