@@ -18,7 +18,16 @@ impl FaultyHost {
     ///
     /// Panics if there is no C compiler.
     pub fn of(node: &mut Node, dir: &Path) -> FaultyHost {
-        let path = |extension| dir.join(format!("{}.{extension}", node.name()));
+        let host = FaultyHost::new(node.name(), dir);
+        for (name, value) in &host.variables {
+            node.set_variable(name, value);
+        }
+        host
+    }
+
+    /// Like [`FaultyHost::of`], for a program that the caller starts with [`FaultyHost::variables`].
+    pub fn new(name: &str, dir: &Path) -> FaultyHost {
+        let path = |extension| dir.join(format!("{name}.{extension}"));
         let (source, library, words) = (path("c"), path("so"), path("faults"));
         fs::write(&source, include_str!("faulty_host.c")).expect("a source can be written");
         let mut compiler = Command::new("cc");
@@ -28,9 +37,6 @@ impl FaultyHost {
         // Keeps the library of `scripts/soak --pauses`.
         let preloaded = format!("{} {}", library.display(), std::env::var("LD_PRELOAD").unwrap_or_default());
         let variables = [("LD_PRELOAD", preloaded), ("FAULTS", words.display().to_string())];
-        for (name, value) in &variables {
-            node.set_variable(name, value);
-        }
         FaultyHost { words: File::options().write(true).open(words).expect("it was just made"), variables }
     }
 
