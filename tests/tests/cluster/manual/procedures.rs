@@ -4,6 +4,7 @@
 
 mod archive;
 mod data;
+mod hosts;
 mod node;
 mod section;
 mod site;
@@ -20,6 +21,7 @@ mod lost_quorum;
 mod replace;
 mod restarts;
 mod restore;
+mod retention;
 mod rollback;
 mod rotation;
 mod shared_storage;

@@ -20,6 +20,8 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("etcd.md", "Quota", &["etcd"]),
     ("runbooks.md", "Repair replication", &["site", "rollback", "restarts"]),
     ("runbooks.md", "Repair history files", &["history"]),
+    ("runbooks.md", "Resume retention", &["retention"]),
+    ("runbooks.md", "Check the clock for retention", &["retention"]),
     ("runbooks.md", "Replace a node", &["replace"]),
     ("runbooks.md", "Recover from a lost quorum", &["lost_quorum"]),
     ("runbooks.md", "Restore a cluster", &["restore"]),
@@ -67,16 +69,7 @@ const UNTESTED: &[(&str, &[&str])] = &[
     ("deploy.md", &["Containers", "Kubernetes"]),
     ("etcd.md", &["Outages"]),
     ("rdma.md", &["Setup"]),
-    (
-        "runbooks.md",
-        &[
-            "Repair a disk",
-            "Free memory",
-            "Resume retention",
-            "Check the clock for retention",
-            "Repair the archive",
-        ],
-    ),
+    ("runbooks.md", &["Repair a disk", "Free memory", "Repair the archive"]),
     ("troubleshooting.md", &["Corrupt or diverged data", "An RO uses the wrong transport", "Log lines"]),
 ];
 
