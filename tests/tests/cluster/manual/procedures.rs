@@ -15,9 +15,11 @@ mod coverage;
 
 mod aborted_promotion;
 mod backup;
+mod disk;
 mod etcd;
 mod history;
 mod lost_quorum;
+mod memory;
 mod replace;
 mod restarts;
 mod restore;

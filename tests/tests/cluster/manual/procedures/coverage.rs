@@ -15,13 +15,17 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("cluster.md", "Promotion", &["restarts"]),
     ("cluster.md", "Membership", &["restarts"]),
     ("cluster.md", "Addresses", &["restarts"]),
+    ("cluster.md", "Disk", &["disk"]),
     ("etcd.md", "Automatic failover with etcd", &["etcd"]),
     ("etcd.md", "TLS and authentication", &["etcd"]),
     ("etcd.md", "Quota", &["etcd"]),
     ("runbooks.md", "Repair replication", &["site", "rollback", "restarts"]),
+    ("runbooks.md", "Repair a disk", &["disk"]),
     ("runbooks.md", "Repair history files", &["history"]),
+    ("runbooks.md", "Free memory", &["memory"]),
     ("runbooks.md", "Resume retention", &["retention"]),
     ("runbooks.md", "Check the clock for retention", &["retention"]),
+    ("runbooks.md", "Reduce overload", &["memory"]),
     ("runbooks.md", "Replace a node", &["replace"]),
     ("runbooks.md", "Recover from a lost quorum", &["lost_quorum"]),
     ("runbooks.md", "Restore a cluster", &["restore"]),
@@ -65,11 +69,10 @@ const DESCRIPTIONS: &[(&str, &[&str])] = &[
 /// Procedures that no test follows on the recommended configuration.
 const UNTESTED: &[(&str, &[&str])] = &[
     ("backup.md", &["Commit mode"]),
-    ("cluster.md", &["Disk"]),
     ("deploy.md", &["Containers", "Kubernetes"]),
     ("etcd.md", &["Outages"]),
     ("rdma.md", &["Setup"]),
-    ("runbooks.md", &["Repair a disk", "Free memory", "Repair the archive"]),
+    ("runbooks.md", &["Repair the archive"]),
     ("troubleshooting.md", &["Corrupt or diverged data", "An RO uses the wrong transport", "Log lines"]),
 ];
 
