@@ -1,9 +1,16 @@
-//! Verifying, pruning and salvaging an archive, and restoring a data directory: docs/operations/backup.md.
+//! Verifying, pruning and salvaging an archive, and restoring one node or a data directory: docs/operations/backup.md.
 
-use super::data::OLD;
+use serde_json::Value;
+
+use super::data::{Data, OLD};
+use super::node::Node;
 use super::restore::drill_nodes;
 use super::section::Section;
 use super::site::{ARCHIVE, Site};
+
+/// The data directory of a node that is restored alone.
+const ALONE: &str = "alone";
+const ALONE_ADDRESS: &str = "10.0.0.1:7620";
 
 async fn verify_and_prune(site: &mut Site) {
     let section = Section::new("backup.md", "Verify and prune");
@@ -25,6 +32,9 @@ async fn verify_and_prune(site: &mut Site) {
 async fn restore_a_data_directory(site: &mut Site) {
     let section = Section::new("backup.md", "Restore a data directory");
     let data = site.data_so_far().await;
+    let time_ms = site.run("date +%s%3N").await.trim().parse().unwrap();
+    site.append().await;
+    let later_data = site.data_so_far().await;
     let rw = site.rw().await;
     site.stop(rw).await;
     site.copy_data(rw, "copy").await;
@@ -32,8 +42,71 @@ async fn restore_a_data_directory(site: &mut Site) {
     site.run(section.code("headwater restore ./copy --to ./drill")).await;
     let mut nodes = drill_nodes(site, "drill").await;
     nodes[0].set("data_dir", "drill");
-    site.beside(nodes, data, async |_| {}).await;
+    site.beside(nodes, later_data, async |_| {}).await;
+
+    let restore = format!("headwater restore ./copy --to {ALONE} --commit-mode local");
+    site.assert_fails(&format!("{restore} {} 2026-12-31T23:59:59Z", section.code("--time")), "wal dump")
+        .await;
+    let dump = site.run(&format!("{} ./copy", section.code("headwater wal dump --json"))).await;
+    let mut records = dump.lines().map(|line| serde_json::from_str::<Value>(line).expect(line));
+    let last = records.rfind(|record| record["time_ms"].as_u64().unwrap() <= time_ms).unwrap();
+    site.run(&format!("{restore} {} {}", section.code("--lsn"), last["lsn"])).await;
+    serve_alone(site, lone_node(), &data, async |_| {}).await;
     site.assert_healthy().await;
+}
+
+/// A node with the cluster's `commit` setting, but without peers, etcd or an archive.
+fn lone_node() -> Node {
+    let mut node = Node::cluster(ALONE, 7620, &[("archive", "none"), ("etcd", "off")]).remove(0);
+    node.set("data_dir", ALONE).set("listen", ALONE_ADDRESS).set("peers", ALONE_ADDRESS);
+    node
+}
+
+/// Starts a restored node. After `remedy`, it must have `data`, accept a write and report no problems.
+async fn serve_alone(site: &mut Site, node: Node, data: &Data, remedy: impl AsyncFnOnce(&mut Site)) {
+    let index = site.nodes.len();
+    site.nodes.push(node);
+    site.start(&[index]).await;
+    remedy(site).await;
+    site.until_ready(index).await;
+    site.assert_node_has(index, data).await;
+    let headwater = format!("headwater --nodes {ALONE_ADDRESS}");
+    site.run(&format!("{headwater} append orders/alone entry")).await;
+    site.until_succeeds(&format!("{headwater} status --json | grep -F '\"problems\":[]'")).await;
+    site.stop(index).await;
+    site.nodes.pop();
+    site.run(&format!("rm -r {ALONE}")).await;
+}
+
+/// Restores the archive without `--commit-mode`, before and after `headwater commit-mode` has set the cluster's mode.
+async fn use_a_restored_node_alone(site: &mut Site) {
+    let section = Section::new("backup.md", "Commit mode");
+    let restore = format!("headwater restore {ARCHIVE} --to {ALONE}");
+    let mode = section.code("flushed 1");
+    let (flag, local) = section.code("--commit local").split_once(' ').unwrap();
+    let mut node = lone_node();
+    node.set(flag.trim_start_matches('-'), local);
+
+    let data = site.data_so_far().await;
+    site.until_archived().await;
+    assert!(site.run(&restore).await.contains(mode));
+    serve_alone(site, node.clone(), &data, async |_| {}).await;
+
+    site.run(&format!("{} '{mode}'", section.code("headwater commit-mode"))).await;
+    site.assert_recovered().await;
+    let data = site.data_so_far().await;
+    site.until_archived().await;
+    assert!(site.run(&restore).await.contains(mode));
+    serve_alone(site, node, &data, async |site| {
+        // The setting no longer applies.
+        site.until_succeeds(&format!(
+            "headwater --nodes {ALONE_ADDRESS} status --json | grep too-few-replicas"
+        ))
+        .await;
+        let change = section.code("headwater --nodes ITS_ADDRESS commit-mode local");
+        site.run(&change.replace("ITS_ADDRESS", ALONE_ADDRESS)).await;
+    })
+    .await;
 }
 
 /// Salvages a copy of the pruned archive that has lost its oldest entries.
@@ -74,4 +147,5 @@ async fn an_archive_is_pruned_and_salvaged_and_a_data_directory_is_restored() {
     verify_and_prune(&mut site).await;
     salvage(&mut site).await;
     restore_a_data_directory(&mut site).await;
+    use_a_restored_node_alone(&mut site).await;
 }

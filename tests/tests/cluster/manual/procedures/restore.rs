@@ -51,9 +51,33 @@ async fn rehearse(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// Copies one voter at a time, so that the original keeps serving. The drill has the original's cluster id.
+async fn rehearse_with_copies(site: &mut Site) {
+    let data = site.data_so_far().await;
+    let nodes = drill_nodes(site, "copies").await;
+    let [rw, first, second] = site.voters().await;
+    for node in [first, second, rw] {
+        site.stop(node).await;
+        site.copy_data(node, nodes[node].data_dir()).await;
+        site.start(&[node]).await;
+        site.until_healthy().await;
+    }
+    let before = site.until("there is one RW", |status| status.rw().cloned()).await;
+    site.beside(nodes, data, async |drill| {
+        let rw = drill.until("there is one RW", |status| status.rw().cloned()).await;
+        assert_eq!(rw.cluster_id, before.cluster_id);
+    })
+    .await;
+    let after = site.until("there is one RW", |status| status.rw().cloned()).await;
+    assert_eq!(after.members.nodes, before.members.nodes);
+    site.assert_recovered().await;
+    site.assert_archive_restores(NEW_ARCHIVE).await;
+}
+
 #[tokio::test]
 async fn a_cluster_is_restored_and_then_rehearses_a_restore() {
     let Some(mut site) = Site::open(&[]).await else { return };
     restore(&mut site).await;
     rehearse(&mut site).await;
+    rehearse_with_copies(&mut site).await;
 }
