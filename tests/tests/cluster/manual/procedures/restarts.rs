@@ -99,6 +99,77 @@ async fn move_the_cluster(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// Gives the stopped nodes copies of their directories, and addresses with that port.
+async fn move_to_port(site: &mut Site, port: u16) {
+    let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:{port}")).join(",");
+    for node in ALL {
+        let host = node + 1;
+        let data_dir = format!("port-{port}/{host}");
+        site.copy_data(node, &data_dir).await;
+        site.nodes[node].set("data_dir", &data_dir).set("listen", &format!("10.0.0.{host}:{port}"));
+        site.nodes[node].set("peers", &peers);
+    }
+}
+
+/// One voter's disk is lost in a move. The others cannot tell whether their copies are up to date.
+async fn move_without_a_voter(site: &mut Site) {
+    let section = Section::new("cluster.md", "Addresses");
+    let runbook = Section::new("runbooks.md", "Repair replication");
+    let [rw, ro, lost] = site.voters().await;
+    site.stop_all().await;
+    move_to_port(site, 9600).await;
+    site.run(&format!("rm -r {}", site.nodes[lost].data_dir())).await;
+    site.start(&[rw, ro, 3]).await;
+    site.update_addresses().await;
+    site.until_problem(runbook.code("log-in-doubt")).await;
+    site.assert_fails("headwater promote", "--force").await;
+    site.run(runbook.code("headwater promote --force")).await;
+    site.append().await;
+
+    let prefix = section.code("unknown-");
+    let unknown = site
+        .until("the RW lists a member without an address", |status| {
+            let mut addresses = status.rw()?.members.nodes.iter().map(|member| &member.address);
+            addresses.find(|address| address.starts_with(prefix)).cloned()
+        })
+        .await;
+    site.run(&format!("{} {unknown}", section.code("headwater forget"))).await;
+    site.until_problem("writes-lost").await;
+    site.run("headwater acknowledge-loss").await;
+    site.nodes[lost].program = "ro-node";
+    site.start(&[lost]).await;
+    site.update_addresses().await;
+    site.assert_recovered().await;
+}
+
+/// With the mode `local`, a copy of the RW that has no `peers` cannot ask whether it was superseded.
+async fn move_an_rw_without_peers(site: &mut Site) {
+    let section = Section::new("cluster.md", "Addresses");
+    let local = section.code("local");
+    site.run(&format!("headwater commit-mode {local}")).await;
+    site.until_written().await;
+    let [rw, first, second] = site.voters().await;
+    site.stop_all().await;
+    move_to_port(site, 10600).await;
+    site.nodes[rw].program = "rw-node";
+    site.nodes[rw].set(section.code("peers"), "").set("commit", local);
+    site.start(&[rw]).await;
+    site.update_addresses().await;
+    site.until_logged("this copy of the RW knows no member").await;
+    site.until_problem("no-rw").await;
+    site.run(section.code("headwater promote")).await;
+    site.append().await;
+
+    site.nodes[rw].unset("commit");
+    site.start(&[first, second, 3]).await;
+    site.update_addresses().await;
+    site.until("every RO is attached", |status| (status.rw()?.replicas.len() == 3).then_some(())).await;
+    site.until_problem(section.code("writes-lost")).await;
+    site.run("headwater acknowledge-loss").await;
+    site.run("headwater commit-mode flushed:1").await;
+    site.assert_recovered().await;
+}
+
 #[tokio::test]
 async fn with_etcd() {
     let Some(mut site) = Site::open(&[]).await else { return };
@@ -107,6 +178,7 @@ async fn with_etcd() {
     switch_over(&mut site).await;
     change_the_members(&mut site).await;
     move_the_cluster(&mut site).await;
+    move_without_a_voter(&mut site).await;
 }
 
 #[tokio::test]
@@ -116,4 +188,5 @@ async fn without_etcd() {
     stop_and_start_all(&mut site).await;
     promote(&mut site).await;
     move_the_cluster(&mut site).await;
+    move_an_rw_without_peers(&mut site).await;
 }
