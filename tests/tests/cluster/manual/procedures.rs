@@ -5,6 +5,7 @@
 mod archive;
 mod data;
 mod hosts;
+mod log_tail;
 mod node;
 mod section;
 mod site;
@@ -14,6 +15,7 @@ mod writer;
 mod coverage;
 
 mod aborted_promotion;
+mod archive_repair;
 mod backup;
 mod disk;
 mod etcd;
@@ -27,3 +29,4 @@ mod retention;
 mod rollback;
 mod rotation;
 mod shared_storage;
+mod troubleshooting;

@@ -8,6 +8,7 @@ use crate::manual::{pages, read};
 /// The page and heading of each tested section, and the modules in this directory that follow it.
 const TESTED: &[(&str, &str, &[&str])] = &[
     ("backup.md", "Verify and prune", &["backup"]),
+    ("backup.md", "Commit mode", &["backup"]),
     ("backup.md", "Restore a data directory", &["backup"]),
     ("backup.md", "Salvage", &["backup"]),
     ("backup.md", "Diverged archives", &["rollback"]),
@@ -18,14 +19,16 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("cluster.md", "Disk", &["disk"]),
     ("etcd.md", "Automatic failover with etcd", &["etcd"]),
     ("etcd.md", "TLS and authentication", &["etcd"]),
+    ("etcd.md", "Outages", &["etcd"]),
     ("etcd.md", "Quota", &["etcd"]),
-    ("runbooks.md", "Repair replication", &["site", "rollback", "restarts"]),
+    ("runbooks.md", "Repair replication", &["site", "rollback", "restarts", "troubleshooting"]),
     ("runbooks.md", "Repair a disk", &["disk"]),
     ("runbooks.md", "Repair history files", &["history"]),
     ("runbooks.md", "Free memory", &["memory"]),
     ("runbooks.md", "Resume retention", &["retention"]),
     ("runbooks.md", "Check the clock for retention", &["retention"]),
     ("runbooks.md", "Reduce overload", &["memory"]),
+    ("runbooks.md", "Repair the archive", &["archive_repair"]),
     ("runbooks.md", "Replace a node", &["replace"]),
     ("runbooks.md", "Recover from a lost quorum", &["lost_quorum"]),
     ("runbooks.md", "Restore a cluster", &["restore"]),
@@ -38,13 +41,9 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("shared-storage.md", "Turn it off", &["shared_storage"]),
     ("shared-storage.md", "Move the archive", &["shared_storage"]),
     ("shared-storage.md", "Restore", &["shared_storage"]),
-];
-
-/// The commands of tested sections that their tests do not run.
-const NOT_RUN: &[(&str, &[&str])] = &[
-    ("Restore a data directory", &["headwater wal dump --json"]),
-    ("Addresses", &["headwater forget", "headwater promote"]),
-    ("Repair replication", &["headwater doctor", "headwater promote --force"]),
+    ("troubleshooting.md", "Corrupt or diverged data", &["troubleshooting"]),
+    ("troubleshooting.md", "An RO uses the wrong transport", &["troubleshooting"]),
+    ("troubleshooting.md", "Log lines", &["archive_repair", "etcd", "troubleshooting"]),
 ];
 
 /// Sections whose shell blocks `examples` or the `security` tests run, on a cluster of the page's own.
@@ -66,15 +65,9 @@ const DESCRIPTIONS: &[(&str, &[&str])] = &[
     ("troubleshooting.md", &["Troubleshooting", "Requests fail"]),
 ];
 
-/// Procedures that no test follows on the recommended configuration.
-const UNTESTED: &[(&str, &[&str])] = &[
-    ("backup.md", &["Commit mode"]),
-    ("deploy.md", &["Containers", "Kubernetes"]),
-    ("etcd.md", &["Outages"]),
-    ("rdma.md", &["Setup"]),
-    ("runbooks.md", &["Repair the archive"]),
-    ("troubleshooting.md", &["Corrupt or diverged data", "An RO uses the wrong transport", "Log lines"]),
-];
+/// Procedures that need a container engine, Kubernetes or an RDMA device, so that no test follows them on the
+/// recommended configuration.
+const UNTESTED: &[(&str, &[&str])] = &[("deploy.md", &["Containers", "Kubernetes"]), ("rdma.md", &["Setup"])];
 
 /// The commands in running text and tables. A program's name alone is none.
 fn inline_commands(section: &Section) -> Vec<String> {
@@ -115,9 +108,6 @@ fn the_tests_quote_their_sections_commands() {
         // The blocks of the other pages also run as examples.
         if PROCEDURES.iter().any(|path| path.ends_with(page)) {
             quoted.extend(section.commands());
-        }
-        for (_, not_run) in NOT_RUN.iter().filter(|(other, _)| other == heading) {
-            quoted.retain(|command| !not_run.contains(&command.as_str()));
         }
         for text in quoted.into_iter().chain([section.heading]) {
             assert!(source.contains(&format!("\"{text}\"")), "{page}, {heading}: {modules:?} lack `{text}`");
