@@ -78,10 +78,11 @@ impl Worker {
             pressure.is_urgent.store(false, Relaxed);
             // Recount periodically: an append makes the shard's previous head evictable, which the total
             // memory usage does not show.
-            // A repaired layer, or an archive that is back, also makes heads evictable.
+            // A repaired layer, an archive that is back, or log format 4 also makes heads evictable.
             let layers =
                 (self.store.written_bytes.load(Relaxed), self.store.offloading.error.lock().is_some());
-            let (inputs, began) = ((self.log.memory_bytes(), layers), Instant::now());
+            let inputs = (self.log.memory_bytes(), layers, self.log.format());
+            let began = Instant::now();
             if pressure.kept() > 0 && inputs != last_census.0 && began >= last_census.1 && result.is_ok() {
                 self.census();
                 last_census = (inputs, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));

@@ -163,3 +163,22 @@ async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deleti
     .await;
     append(&rw, "new", 0).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h11_a_quota_full_of_heads_has_room_after_the_upgrade_to_format_4() {
+    let mut cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
+    cluster.rw.kill();
+    cluster.rw.unset("log-format-max").start().await;
+    let rw = direct(&cluster.rw).await;
+    let mut count = 0;
+    while append(&rw, stream(count).as_str(), 0).await.is_ok() {
+        count += 1;
+        assert!(count < STREAMS, "the quota does not limit the heads");
+    }
+    // By now the periodic census has counted the full quota. The upgrade does not change its usage.
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    assert_eq!(crate::commits::support::cli(cluster.rw.address(), "upgrade-format").await.0, 0);
+    eventually("heads are evicted", async || (history(&cluster.rw).await.idle_shards > 0).then_some(()))
+        .await;
+    extend(&cluster.rw, count..STREAMS, 0).await;
+}
