@@ -61,7 +61,17 @@ async fn the_rw_quarantines_its_log(site: &mut Site) {
     site.assert_recovered().await;
 }
 
-/// The promoted RO's log is corrupt where the only other RO needs it, so it cannot commit.
+/// Kills the RW while `ro` has a write that waits for the third voter.
+async fn kill_with_an_uncommitted_write(site: &mut Site, rw: usize, ro: usize) {
+    let append = "append orders/pending uncommitted-entry --commit flushed:2 --deadline 60s";
+    site.run(&format!("$(type -P headwater) --config ~/admin.toml {append} &>/dev/null & pending=$!")).await;
+    site.until_succeeds(&format!("grep -qaF uncommitted-entry {}/*.wal", site.nodes[ro].data_dir())).await;
+    site.kill(rw).await;
+    site.run("kill -s SIGKILL $pending").await;
+}
+
+/// The promoted RO's log is corrupt where the only other RO needs it, so it cannot commit. Nor can it write a checkpoint,
+/// because it has inherited an uncommitted record.
 async fn a_corrupt_log_keeps_the_ros_from_attaching(site: &mut Site) {
     let section = Section::new("troubleshooting.md", "Log lines");
     let promote = section.code("headwater promote");
@@ -71,7 +81,7 @@ async fn a_corrupt_log_keeps_the_ros_from_attaching(site: &mut Site) {
     // The marker leaves the ring buffer.
     site.evict_history().await;
     corrupt_log(site, corrupt, &marker).await;
-    site.kill(rw).await;
+    kill_with_an_uncommitted_write(site, rw, corrupt).await;
     site.start(&[lagging]).await;
     let log = LogTail::start(site).await;
     site.run(promote).await;
