@@ -1,5 +1,8 @@
 //! "Repair the archive" in docs/operations/runbooks.md, and the log line about a corrupt archive.
 
+use headwater_tests::cluster::eventually;
+use serde_json::Value;
+
 use super::log_tail::LogTail;
 use super::section::Section;
 use super::site::{ARCHIVE, Site, WITHOUT_ETCD};
@@ -42,6 +45,21 @@ async fn a_short_outage(site: &mut Site) {
     assert_eq!(report["ranges"].as_array().unwrap().len(), 1, "{report}");
 }
 
+/// The first checkpoint after a gap restores only later points if history files were compacted since it was written. A
+/// prune then keeps the earlier points until there is another checkpoint (H3).
+async fn until_a_later_checkpoint_is_archived(site: &mut Site) {
+    let committed = site.until("there is one RW", |status| status.rw()?.positions.visible).await;
+    site.evict_history().await;
+    let list = format!("headwater restore {ARCHIVE} --json 2>/dev/null");
+    eventually("a later checkpoint is archived", async || {
+        let listed: Value = serde_json::from_str(&site.terminal.succeed(&list).await).unwrap();
+        let mut checkpoints = listed["checkpoints"].as_array().unwrap().iter();
+        checkpoints.any(|checkpoint| checkpoint["from"].as_u64().unwrap() >= committed.get()).then_some(())
+    })
+    .await;
+    site.until_archived().await;
+}
+
 async fn an_outage_leaves_a_gap(site: &mut Site) {
     let gap = section().code("archive-gap");
     unmount(site).await;
@@ -56,6 +74,7 @@ async fn an_outage_leaves_a_gap(site: &mut Site) {
     site.until_healthy().await;
     site.until_archived().await;
     site.assert_fails(&verify(), "is missing").await;
+    until_a_later_checkpoint_is_archived(site).await;
     site.run(&format!("{} {ARCHIVE} --keep 0s", section().code("headwater archive prune"))).await;
     site.run(&verify()).await;
 }
