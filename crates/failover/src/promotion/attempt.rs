@@ -254,7 +254,7 @@ impl Attempt {
         let fenced = is_sound && is_established && quorum.fences() && quorum.is_met_by(trusted.clone());
         let is_intact = fenced
             && doubts.is_ok()
-            && (self.has_moved_with_rw(&quorum, trusted.clone())
+            && (self.has_records_of_rw(&quorum, trusted.clone())
                 || quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node))));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
         let (members, skipped) = (quorum.members, Vec::new());
@@ -378,16 +378,21 @@ impl Attempt {
         self.check_restarts(&quorum, self.voters())
     }
 
-    /// F3, F11. Whether the whole cluster has moved, and no node shows that the copy of the last RW is outdated. That RW
-    /// has flushed every acknowledged write, so it does not matter what the ROs had only in memory.
-    fn has_moved_with_rw<'a>(
+    /// F11. Whether the `promised` nodes have all that the last RW flushed, although its own log is torn or a copy. It
+    /// flushed every acknowledged write, so it does not matter what the ROs had only in memory.
+    fn has_records_of_rw<'a>(
         &self,
         quorum: &Quorum,
         promised: impl Iterator<Item = &'a NodeView> + Clone,
     ) -> bool {
         let Previous::Former(rw) = &self.previous else { return false };
-        let is_torn = rw.is_in_doubt(rw.epoch) && !rw.is_in_doubt(Epoch::MAX);
-        !is_torn && !rw.fsync_off && quorum.has_moved_to(promised) && !self.misses_epoch(quorum)
+        let has_promised = promised.clone().any(|node| node.id == rw.id && node.address == rw.address);
+        let is_copy = rw.is_in_doubt(Epoch::MAX);
+        let is_torn = rw.is_in_doubt(rw.epoch) && !is_copy;
+        let has_torn_records = !is_torn || rw.is_doubt_covered_by(doubt::furthest_end(promised.clone()));
+        // F3. Unless the whole cluster has moved, the original of a copy may have acknowledged more.
+        let is_current = !(is_copy || rw.is_renamed()) || quorum.has_moved_to(promised);
+        has_promised && has_torn_records && is_current && !rw.fsync_off && !self.misses_epoch(quorum)
     }
 
     /// F11. Nodes that crash together tend to return together, and the RW has flushed every acknowledged write.
@@ -397,12 +402,12 @@ impl Attempt {
         quorum: &Quorum,
         promised: impl Iterator<Item = &'a NodeView> + Clone,
     ) -> Result<(), Refusal> {
-        if self.mode == Mode::Forced || self.has_moved_with_rw(quorum, promised.clone()) {
+        let trusted = promised.filter(|node| self.survey.trusts(node));
+        if self.mode == Mode::Forced || self.has_records_of_rw(quorum, trusted.clone()) {
             return Ok(());
         }
         let is_recent =
             |node: &&NodeView| quorum.may_have_lost_records(node) && node.since_recovery() < RESTART_GRACE;
-        let trusted = promised.filter(|node| self.survey.trusts(node));
         match trusted.clone().find(is_recent) {
             Some(ro) if !quorum.is_met_by(trusted.filter(|node| !is_recent(node))) => {
                 Err(Refusal::Restarted(ro.name.clone()))

@@ -29,8 +29,7 @@ pub(super) fn check<'a>(
         return Err(Refusal::NoMemberList);
     }
     let trusted = promised.clone().filter(|node| survey.trusts(node));
-    let ends = trusted.clone().filter_map(NodeView::end);
-    let best = ends.map(|end| (end.epoch, end.lsn)).max().unwrap_or_default();
+    let best = furthest_end(trusted.clone());
     let may_lack_more = |node: &&NodeView| node.is_in_doubt(epoch) && !node.is_doubt_covered_by(best);
     let Some(node) = trusted.clone().find(may_lack_more) else { return Ok(()) };
     // With n ≤ k, all members can be copies from before the cluster grew. A new node knows nothing about that.
@@ -45,6 +44,11 @@ pub(super) fn check<'a>(
         return Ok(());
     }
     Err(Refusal::InDoubt { node: node.name.clone(), absent: describe(&absent) })
+}
+
+/// The end of the most up-to-date log among `nodes`.
+pub(super) fn furthest_end<'a>(nodes: impl Iterator<Item = &'a NodeView>) -> (Epoch, Lsn) {
+    nodes.filter_map(NodeView::end).map(|end| (end.epoch, end.lsn)).max().unwrap_or_default()
 }
 
 /// Whether the last RW has recorded that `member` confirmed no write beyond `end`.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
 use headwater_failover::{NodeRole, NodeView};
-use headwater_protocol::CommitMode;
+use headwater_protocol::{CommitMode, Lsn};
 
-use crate::fixtures::{NEXT_TERM, cluster, log, plan, promises, promote, set_log};
+use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, log, plan, promises, promote, set_log};
 
 /// `n` members, the last of which has just restarted.
 fn after_restart(n: usize, commit: CommitMode) -> Vec<NodeView> {
@@ -66,6 +66,58 @@ fn f11_the_previous_rw_supplies_what_the_ros_lost() {
     set_log(&mut nodes[0], 100, 200);
     let choice = promote(Mode::Election, None, &nodes).unwrap();
     assert_eq!((&*choice.candidate.node.name, choice.lossless, choice.may_lose_writes), ("n0", true, false));
+}
+
+/// All nodes have restarted. The last RW's log is torn between LSNs 100 and 200, and node 1's log ends at `end`.
+fn after_torn_write(end: u64) -> Vec<NodeView> {
+    let mut nodes = after_restart(3, CommitMode::Applied(1));
+    for node in &mut nodes {
+        node.role = NodeRole::Ro;
+        node.uptime = Duration::ZERO;
+        log(node).catching_up = true;
+    }
+    log(&mut nodes[0]).doubt = Some(FIRST);
+    log(&mut nodes[0]).doubt_limit = Some(Lsn::new(200));
+    set_log(&mut nodes[1], 100, end);
+    nodes
+}
+
+#[test]
+fn f11_another_log_supplies_the_torn_record_of_the_previous_rw() {
+    let renamed = |node: &NodeView| changed(node, |node| node.name += "-new");
+    let in_place = after_torn_write(200);
+    let moved = Vec::from_iter(in_place.iter().map(renamed));
+    for nodes in [in_place, moved] {
+        for mode in [Mode::Resume, Mode::Election] {
+            let choice = promote(mode, None, &nodes).unwrap();
+            assert_eq!(choice.candidate.node.id, nodes[1].id);
+            assert!(choice.fenced && !choice.may_lose_writes, "{choice:?}");
+        }
+    }
+}
+
+#[test]
+fn f11_a_torn_record_that_no_promising_node_is_known_to_have_may_be_a_lost_write() {
+    let changes: [fn(&mut [NodeView]); 4] = [
+        |nodes| set_log(&mut nodes[1], 100, 199),
+        |nodes| log(&mut nodes[0]).doubt_limit = None,
+        |nodes| nodes[0].fsync_off = true,
+        |nodes| nodes[2].members.epoch = NEXT_TERM,
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut nodes = after_torn_write(200);
+        change(&mut nodes);
+        assert!(matches!(plan(Mode::Election, None, &nodes), Err(Refusal::Restarted(_))), "case {case}");
+        nodes.iter_mut().for_each(|node| node.uptime = RESTART_GRACE);
+        assert!(promote(Mode::Election, None, &nodes).unwrap().may_lose_writes, "case {case}");
+    }
+
+    let nodes = after_torn_write(200);
+    let attempt = plan(Mode::Election, None, &nodes).unwrap();
+    for promising in [[0, 2], [1, 2]] {
+        let promises = promises(&promising.map(|node| nodes[node].clone()));
+        assert!(attempt.choose(&promises).is_err(), "{promising:?}");
+    }
 }
 
 #[test]

@@ -32,9 +32,13 @@ pub(super) struct Evidence {
 impl Evidence {
     /// Call this before each start, because recovery erases a torn tail.
     pub(super) fn collect(&mut self, data_dir: &Path) {
-        self.flushed_max =
-            self.flushed_max.max(kernel::outside(|| first_sentinel(data_dir)).unwrap_or(UNBOUNDED));
+        self.flushed_max = self.flushed_max.max(flushed_max(data_dir));
     }
+}
+
+/// The node with these files has flushed nothing beyond this LSN. In an intact log, that is its end.
+pub(super) fn flushed_max(data_dir: &Path) -> Lsn {
+    kernel::outside(|| first_sentinel(data_dir)).unwrap_or(UNBOUNDED)
 }
 
 /// The first sentinel in the last segment that has been written to.

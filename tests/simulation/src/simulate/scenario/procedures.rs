@@ -141,14 +141,20 @@ impl Cluster {
             self.spawn(node);
         }
         let rw = self.heal_until_stable(Recovery::Unattended).await?;
-        let commit = self.nodes[rw].report().await.commit;
+        let report = self.nodes[rw].report().await;
+        let commit = report.commit;
         if commit != Some(self.features.commit) {
             return Err(format!("the commit mode is {commit:?}, but was {}", self.features.commit));
         }
         for node in 0..NODES {
             backup.check(self.contents(node).await?).map_err(|why| format!("node {node}: {why}"))?;
         }
-        self.check_status(&backup.problems).await?;
+        let mut expected = backup.problems.clone();
+        if backup.lacks_torn_record(&report) {
+            self.count("backup-with-torn-record");
+            expected.push(ProblemKind::WritesLost);
+        }
+        self.check_status(&expected).await?;
 
         let mut ledger = Ledger::new(&format!("after-{}", backup.name));
         ledger.append(&self.client(), 3).await?;

@@ -11,14 +11,15 @@ use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_harness::snapshot::Snapshot;
-use headwater_protocol::Lsn;
-use headwater_protocol::status::ProblemKind;
+use headwater_protocol::status::{NodeReport, ProblemKind};
+use headwater_protocol::{CommitMode, Epoch, Lsn};
 use tokio::time::timeout;
 use tracing::info;
 
 use super::ledger::Ledger;
 use crate::kernel;
 use crate::simulate::features::Feature;
+use crate::simulate::scenario::doubt::flushed_max;
 use crate::simulate::scenario::{Cluster, NODES};
 
 /// The most entries that the ledger gets before the backup starts, and again while it is taken.
@@ -58,6 +59,10 @@ pub(super) struct Backup {
     source: Source,
     /// The source has the log up to here.
     durable: Lsn,
+    /// The original's epoch.
+    epoch: Epoch,
+    /// The copy of the RW's disk proves that no write after this LSN was acknowledged.
+    acknowledged_max: Lsn,
     pub(super) ledger: Ledger,
     ledger_entries: RangeInclusive<u64>,
     other_shards: Snapshot,
@@ -80,6 +85,16 @@ impl Backup {
             Some(name) => Err(format!("{name} differs from the original's")),
             None => Ok(()),
         }
+    }
+
+    /// F11. Whether the new RW, with this `report`, lacks a record that is torn in the copy of the original RW's disk. If ROs
+    /// acknowledge from memory, no disk shows whether that write was acknowledged.
+    pub(super) fn lacks_torn_record(&self, report: &NodeReport) -> bool {
+        let is_from_memory = matches!(report.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_)));
+        let mut ends = report.failover.iter().flat_map(|failover| &failover.epochs);
+        self.source == Source::AllDisks
+            && is_from_memory
+            && ends.any(|end| end.epoch == self.epoch && end.lsn < self.acknowledged_max)
     }
 
     /// Does what `headwater restore` does.
@@ -134,6 +149,8 @@ impl Cluster {
         ledger.append(&client, self.chance.u64(1..=ENTRIES_MAX)).await?;
         let durable = client.position();
         let durable_entries = ledger.acknowledged();
+        let rw = self.rw().await.ok_or("the cluster has no RW")?;
+        let epoch = self.nodes[rw].report().await.epoch;
         self.until_source_has(source, durable).await;
 
         if source == Source::ArchiveAtLsn {
@@ -148,7 +165,18 @@ impl Cluster {
             Source::Directory(_) | Source::Archive => durable_entries..=ledger.acknowledged() + 1,
             Source::ArchiveAtLsn => durable_entries..=durable_entries,
         };
-        let backup = Backup { name, problems, source, durable, ledger, ledger_entries, other_shards };
+        let acknowledged_max = flushed_max(&self.site.data_dir(rw));
+        let backup = Backup {
+            name,
+            problems,
+            source,
+            durable,
+            epoch,
+            acknowledged_max,
+            ledger,
+            ledger_entries,
+            other_shards,
+        };
         let copy = if self.chance.bool() { copy_all } else { snapshot_all };
         let copied = kernel::outside(|| {
             (0..NODES).try_for_each(|node| copy(&self.site.disk(node), &backup.disk(node)))?;
