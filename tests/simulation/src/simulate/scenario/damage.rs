@@ -217,8 +217,12 @@ fn damage_copy_of(
     if !["state-a", "state.creating"].iter().any(|name| dir.join(name).exists()) {
         files.retain(|file| file.extension().is_some());
     }
+    // A flush that began during a disk fault can keep an RO from writing anything after the older copy was taken.
+    if damage == Damage::RollBackFile && files.is_empty() {
+        return fs::remove_dir_all(older(node)).map(|()| ("no-file-to-roll-back", dir));
+    }
     let kinds = ["wal", "wal", "checkpoint", "parquet", "offloaded", "", "any"];
-    let file = choose(files, &kinds, chance).ok_or_else(|| io::Error::other("no file has changed"))?;
+    let file = choose(files, &kinds, chance).ok_or_else(|| io::Error::other("the directory has no file"))?;
     match damage {
         Damage::RollBackFile => {
             fs::create_dir_all(target(&file).parent().unwrap_or(&dir))?;
