@@ -6,9 +6,10 @@ use headwater_client::{Client, ClientError, Options};
 use headwater_protocol::{Error, ShardName};
 use headwater_tests::cluster::PATIENCE;
 
-use super::hosts::{Hosts, has, user_identity};
+use super::hosts::Hosts;
 use super::section::Section;
-use super::site::{ALL, Site, child};
+use super::site::{ALL, Site, child, user_identity};
+use super::status::has_problem;
 
 const DISK_BYTES: u64 = 8 << 20;
 /// With less data, a node can still make room by itself, when it deletes the log of evicted entries.
@@ -76,7 +77,7 @@ async fn until_short_of_space(site: &mut Site, nodes: &[usize]) {
         let address = site.nodes[node].address().to_owned();
         site.until(&format!("node {node} is short of space"), |status| {
             let report = status.node(&address)?;
-            problems.iter().any(|problem| has(report, problem)).then_some(())
+            problems.iter().any(|problem| has_problem(report, problem)).then_some(())
         })
         .await;
     }
@@ -94,7 +95,7 @@ async fn fill(site: &mut Site, shard: &str) -> u64 {
         is_full = site
             .until("the RW has made room, or its data fills the disk", |status| {
                 let rw = status.rw()?;
-                let is_full = has(rw, disk_full);
+                let is_full = has_problem(rw, disk_full);
                 (!is_full || rw.data_bytes >= FULL_BYTES).then_some(is_full)
             })
             .await;

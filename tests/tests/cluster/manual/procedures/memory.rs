@@ -8,9 +8,8 @@ use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::PATIENCE;
 use serde_json::json;
 
-use super::hosts::user_identity;
 use super::section::Section;
-use super::site::{Site, child};
+use super::site::{Site, child, user_identity};
 use super::writer::LOAD;
 
 const QUOTA: &str = "512KiB";

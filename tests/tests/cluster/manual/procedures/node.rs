@@ -17,6 +17,8 @@ const SETTINGS: [(&str, &str); 7] = [
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) program: &'static str,
+    /// Shell assignments that precede the program, each followed by a space.
+    pub(super) environment: String,
     settings: BTreeMap<String, String>,
     /// Set while it runs.
     pub(super) pid: Option<String>,
@@ -27,7 +29,8 @@ impl Node {
     pub(super) fn cluster(parent: &str, port: u16, settings: &[(&str, &str)]) -> Vec<Node> {
         let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:{port}")).join(",");
         let mut nodes = Vec::from_iter((1..=4).map(|host| {
-            let mut node = Node { program: "ro-node", settings: BTreeMap::new(), pid: None };
+            let mut node =
+                Node { program: "ro-node", environment: String::new(), settings: BTreeMap::new(), pid: None };
             node.set("name", &format!("node-{host}")).set("listen", &format!("10.0.0.{host}:{port}"));
             node.set("data_dir", &format!("{parent}/{host}")).set("peers", &peers);
             for (key, value) in SETTINGS.iter().chain(settings) {
@@ -90,6 +93,6 @@ impl Node {
     pub(super) fn command(&self) -> String {
         let flags =
             self.settings.iter().map(|(key, value)| format!(" --{} \"{value}\"", key.replace('_', "-")));
-        format!("{} --config node.toml{}", self.program, String::from_iter(flags))
+        format!("{}{} --config node.toml{}", self.environment, self.program, String::from_iter(flags))
     }
 }

@@ -79,18 +79,27 @@ async fn change_the_members(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// Stops the nodes, and gives them copies of their directories and addresses with that port.
+async fn move_to_port(site: &mut Site, port: u16) {
+    let section = Section::new("cluster.md", "Addresses");
+    site.stop_all().await;
+    let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:{port}")).join(",");
+    for node in ALL {
+        let host = node + 1;
+        let data_dir = format!("port-{port}/{host}");
+        site.copy_data(node, &data_dir).await;
+        site.nodes[node].set("data_dir", &data_dir);
+        site.nodes[node].set(section.code("listen"), &format!("10.0.0.{host}:{port}"));
+        site.nodes[node].set(section.code("peers"), &peers);
+    }
+}
+
 /// Gives every node a new directory, address and name.
 async fn move_the_cluster(site: &mut Site) {
     let section = Section::new("cluster.md", "Addresses");
-    site.stop_all().await;
-    let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:8600")).join(",");
+    move_to_port(site, 8600).await;
     for node in ALL {
-        let host = node + 1;
-        let data_dir = format!("moved/{host}");
-        site.copy_data(node, &data_dir).await;
-        site.nodes[node].set("data_dir", &data_dir).set("name", &format!("moved-{host}"));
-        site.nodes[node].set(section.code("listen"), &format!("10.0.0.{host}:8600"));
-        site.nodes[node].set(section.code("peers"), &peers);
+        site.nodes[node].set("name", &format!("moved-{}", node + 1));
     }
     site.start(&ALL).await;
     site.update_addresses().await;
@@ -99,24 +108,11 @@ async fn move_the_cluster(site: &mut Site) {
     site.assert_recovered().await;
 }
 
-/// Gives the stopped nodes copies of their directories, and addresses with that port.
-async fn move_to_port(site: &mut Site, port: u16) {
-    let peers = [1, 2, 3].map(|host| format!("10.0.0.{host}:{port}")).join(",");
-    for node in ALL {
-        let host = node + 1;
-        let data_dir = format!("port-{port}/{host}");
-        site.copy_data(node, &data_dir).await;
-        site.nodes[node].set("data_dir", &data_dir).set("listen", &format!("10.0.0.{host}:{port}"));
-        site.nodes[node].set("peers", &peers);
-    }
-}
-
 /// One voter's disk is lost in a move. The others cannot tell whether their copies are up to date.
 async fn move_without_a_voter(site: &mut Site) {
     let section = Section::new("cluster.md", "Addresses");
     let runbook = Section::new("runbooks.md", "Repair replication");
     let [rw, ro, lost] = site.voters().await;
-    site.stop_all().await;
     move_to_port(site, 9600).await;
     site.run(&format!("rm -r {}", site.nodes[lost].data_dir())).await;
     site.start(&[rw, ro, 3]).await;
@@ -149,7 +145,6 @@ async fn move_an_rw_without_peers(site: &mut Site) {
     site.run(&format!("headwater commit-mode {local}")).await;
     site.until_written().await;
     let [rw, first, second] = site.voters().await;
-    site.stop_all().await;
     move_to_port(site, 10600).await;
     site.nodes[rw].program = "rw-node";
     site.nodes[rw].set(section.code("peers"), "").set("commit", local);

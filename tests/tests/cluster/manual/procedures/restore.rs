@@ -1,5 +1,7 @@
 //! Restores and drills: docs/operations/runbooks.md and backup.md.
 
+use std::mem;
+
 use super::node::Node;
 use super::section::Section;
 use super::site::{ALL, ARCHIVE, Site};
@@ -51,6 +53,28 @@ async fn rehearse(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// The operator forgets to give the copies an etcd of their own. They must stay out of the original's.
+async fn start_with_the_originals_etcd(site: &mut Site, copies: &[Node]) {
+    let problem = Section::new("cluster.md", "Addresses").code("etcd-unavailable");
+    let original = mem::replace(&mut site.nodes, copies.to_vec());
+    let voters = [0, 1, 2];
+    voters.into_iter().for_each(|node| site.nodes[node].unset("etcd"));
+    site.start(&voters).await;
+    site.export_addresses().await;
+    for node in voters {
+        site.until_problem_on(node, problem).await;
+    }
+    site.until("the copies see only each other, and have no RW", |status| {
+        (status.nodes.len() == voters.len() && status.rw().is_none()).then_some(())
+    })
+    .await;
+    for node in voters {
+        site.stop(node).await;
+    }
+    site.nodes = original;
+    site.export_addresses().await;
+}
+
 /// Copies one voter at a time, so that the original keeps serving. The drill has the original's cluster id.
 async fn rehearse_with_copies(site: &mut Site) {
     let data = site.data_so_far().await;
@@ -63,6 +87,7 @@ async fn rehearse_with_copies(site: &mut Site) {
         site.until_healthy().await;
     }
     let before = site.until("there is one RW", |status| status.rw().cloned()).await;
+    start_with_the_originals_etcd(site, &nodes).await;
     site.beside(nodes, data, async |drill| {
         let rw = drill.until("there is one RW", |status| status.rw().cloned()).await;
         assert_eq!(rw.cluster_id, before.cluster_id);

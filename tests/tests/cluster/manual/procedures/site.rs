@@ -3,9 +3,11 @@
 //! It has three voters and a non-voter, `flushed 1`, etcd, TLS, users, an archive, evicted history and a client that
 //! keeps writing. The hosts are 10.0.0.1 to 10.0.0.9. Nodes are referred to by their index in [`Site::nodes`].
 
+use std::path::Path;
 use std::time::SystemTime;
 use std::{env, mem};
 
+use headwater_security::Identity;
 use headwater_tests::cluster::{eventually, report_skipped};
 use serde_json::Value;
 
@@ -30,6 +32,13 @@ deadline = "50s"
 pub(super) fn child(test: &str) -> String {
     let program = env::current_exe().unwrap();
     format!("'{}' --ignored --nocapture --exact manual::procedures::{test}", program.display())
+}
+
+/// The credentials for a child process on the site's network.
+pub(super) fn user_identity() -> Identity {
+    let files = Path::new("etc/headwater");
+    let identity = Identity::default().user_from_file("ann", &files.join("ann.secret")).unwrap();
+    identity.trusting(&files.join("ca.pem")).unwrap()
 }
 
 pub(super) struct Site {
@@ -105,6 +114,11 @@ impl Site {
     pub(super) async fn write_file(&mut self, path: &str, text: &str) {
         let (code, output) = self.terminal.run(&format!("cat >~/.new && mv ~/.new {path}"), text).await;
         assert_eq!(code, 0, "{output}");
+    }
+
+    /// Overrides a setting on every node, from its next start.
+    pub(super) fn set_everywhere(&mut self, key: &str, value: &str) {
+        self.nodes.iter_mut().for_each(|node| _ = node.set(key, value));
     }
 
     /// Starts nodes together, and waits only until they listen.
@@ -202,7 +216,7 @@ impl Site {
     }
 
     /// Directs the operator's commands to the running voters, and returns their addresses.
-    async fn export_addresses(&mut self) -> String {
+    pub(super) async fn export_addresses(&mut self) -> String {
         let voters = self.running().into_iter().map(|node| &self.nodes[node]).filter(|node| node.is_voter());
         let addresses = Vec::from_iter(voters.map(Node::address)).join(",");
         self.run(&format!("export HEADWATER_NODES={addresses}")).await;

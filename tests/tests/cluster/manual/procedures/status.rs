@@ -31,6 +31,10 @@ impl Status {
     }
 }
 
+pub(super) fn has_problem(node: &NodeReport, problem: &str) -> bool {
+    node.problems().iter().any(|found| found.kind.name() == problem)
+}
+
 impl Site {
     /// Polls the status until `find` returns a value.
     pub(super) async fn until<T>(&mut self, what: &str, mut find: impl FnMut(&Status) -> Option<T>) -> T {
@@ -57,6 +61,12 @@ impl Site {
 
     pub(super) async fn until_problem(&mut self, problem: &str) {
         self.until(&format!("the status has {problem}"), |status| status.has(problem).then_some(())).await;
+    }
+
+    pub(super) async fn until_problem_on(&mut self, node: usize, problem: &str) {
+        let address = self.nodes[node].address().to_owned();
+        let what = format!("node {node} has {problem}");
+        self.until(&what, |status| has_problem(status.node(&address)?, problem).then_some(())).await;
     }
 
     /// Waits until there are no problems, all running nodes respond, and the members are the running voters.
