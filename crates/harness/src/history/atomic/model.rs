@@ -87,12 +87,13 @@ impl Model {
         range.into_iter().flatten().map(|(seqno, data)| Entry { seqno: *seqno, data: data.clone() })
     }
 
-    /// Whether a node may report `data_bytes` for `state`.
+    /// Whether a node may report `data_bytes` for `state`. Truncated entries count until the node has read their file. That
+    /// holds even if only the head is left, because the head of an idle shard is evicted too (H11).
     pub(super) fn allows_size(&self, state: &ShardInfo, data_bytes: u64) -> bool {
         let written =
             || self.shards[&state.name].entries.range(..=state.head).map(|(_, data)| data.len() as u64).sum();
         data_bytes == state.data_bytes
-            || (self.evicts && state.lo < state.head && (state.data_bytes..=written()).contains(&data_bytes))
+            || (self.evicts && (state.data_bytes..=written()).contains(&data_bytes))
     }
 
     /// An entry's data, even if it was removed later.

@@ -117,6 +117,20 @@ fn assert_each_violates<const N: usize>(rule: Rule, cases: [(&str, Vec<What>); N
 }
 
 #[test]
+fn truncated_entries_may_count_only_if_nodes_evict() {
+    let accepted_sizes = |evicts| {
+        Vec::from_iter((0..8).filter(|data_bytes| {
+            let mut truncated = live("a", 1, 1, 30);
+            truncated.data_bytes = *data_bytes;
+            let calls = history(vec![delete_b(), read(None, 30, list(vec![truncated], false))]);
+            check::check(&calls, &[], evicts).1.is_empty()
+        }))
+    };
+    assert_eq!(accepted_sizes(false), [2]);
+    assert_eq!(accepted_sizes(true), [2, 3, 4]);
+}
+
+#[test]
 fn a_correct_history_passes() {
     let (a, b) = (name("a"), name("b"));
     let effects = Some(vec![Effect::Appended(seqno(5))]);

@@ -196,6 +196,7 @@ fn sizes_and_losses_are_found_for_all_idle_shards() {
     shards().for_each(|shard| change(&node, append(&shard, 1, vec![7; 300])));
     assert_eq!(evict_all(&node), 5000);
     shards().for_each(|shard| change(&node, truncate(&shard, 1)));
+    assert_eq!(node.log.data_bytes(), 5000 * (200 + 300), "the sizes are upper bounds until a recount");
     assert_eq!([(); 2].map(|()| node.worker.compact().unwrap().0), [1, 0]);
     assert_eq!((node.log.data_bytes(), node.log.idle_shards()), (5000 * 300, 5000));
 
