@@ -79,6 +79,9 @@ impl Cluster {
         result?;
         drill.retire_nodes();
         self.outcome.wrong.append(&mut drill.outcome.wrong);
+        for (name, count) in &drill.outcome.faults {
+            *self.outcome.faults.entry(name.clone()).or_default() += count;
+        }
         drill.etcd.inspect(|etcd| kernel::kill(*etcd));
 
         self.fail_over().await.map_err(|why| format!("the original: {why}"))?;
