@@ -90,10 +90,18 @@ impl Model {
     /// Whether a node may report `data_bytes` for `state`. Truncated entries count until the node has read their file. That
     /// holds even if only the head is left, because the head of an idle shard is evicted too (H11).
     pub(super) fn allows_size(&self, state: &ShardInfo, data_bytes: u64) -> bool {
-        let written =
-            || self.shards[&state.name].entries.range(..=state.head).map(|(_, data)| data.len() as u64).sum();
         data_bytes == state.data_bytes
-            || (self.evicts && (state.data_bytes..=written()).contains(&data_bytes))
+            || (self.evicts && (state.data_bytes..=self.bytes_since_deletion(state)).contains(&data_bytes))
+    }
+
+    /// The size of the entries that were written up to `state`, and after the shard's last deletion.
+    fn bytes_since_deletion(&self, state: &ShardInfo) -> u64 {
+        let shard = &self.shards[&state.name];
+        let deletion = shard.removals.iter().rfind(|removal| removal.is_delete && removal.lsn <= state.lsn);
+        let entries = shard.entries.range(..=state.head).rev();
+        let undeleted =
+            entries.take_while(|(seqno, _)| deletion.is_none_or(|deletion| **seqno > deletion.last));
+        undeleted.map(|(_, data)| data.len() as u64).sum()
     }
 
     /// An entry's data, even if it was removed later.

@@ -131,6 +131,23 @@ fn truncated_entries_may_count_only_if_nodes_evict() {
 }
 
 #[test]
+fn deleted_entries_never_count() {
+    let accepted_sizes = |state: ShardInfo| {
+        Vec::from_iter((0..8).filter(|data_bytes| {
+            let mut reported = state.clone();
+            reported.data_bytes = *data_bytes;
+            let recreate = committed(Commit::new().recreate(&name("b"), seqno(2), "b2"), 40);
+            let seen = Seen::Heads(vec![(name("b"), Some(reported))]);
+            let mut later = vec![delete_b(), read(None, state.lsn.get(), seen)];
+            later.insert(if state.deleted { 2 } else { 1 }, recreate);
+            check::check(&history(later), &[], true).1.is_empty()
+        }))
+    };
+    assert_eq!(accepted_sizes(ShardInfo::tombstone(name("b"), seqno(1), Lsn::new(30))), [0]);
+    assert_eq!(accepted_sizes(live("b", 2, 2, 40)), [2]);
+}
+
+#[test]
 fn a_correct_history_passes() {
     let (a, b) = (name("a"), name("b"));
     let effects = Some(vec![Effect::Appended(seqno(5))]);
