@@ -46,7 +46,7 @@
 //! - Drills, moves and restores follow the last turn. The new cluster must serve without an operator, with the backup's data,
 //!   the same commit mode and no new problem in its status, and must then fail over. Neither a drill's nodes nor its
 //!   clients may connect to the original. One more turn follows. With `received` or `applied`, the status may report a
-//!   possible loss if the copy of the RW's disk has a torn record that no other copy has.
+//!   possible loss if a snapshot of the RW's disk has a torn record that the new RW lacks.
 //!
 //! The checks do not excuse the limit of F11 in `docs/internals/failover.md`, so a seed may report that loss. The
 //! mutant `w7-names-not-flushed`, which only a power loss exposes, shows that the simulation detects lost

@@ -63,6 +63,8 @@ pub(super) struct Backup {
     epoch: Epoch,
     /// The copy of the RW's disk proves that no write after this LSN was acknowledged.
     acknowledged_max: Lsn,
+    /// Whether the copies are file system snapshots, which a node cannot tell from its original disk.
+    is_snapshot: bool,
     pub(super) ledger: Ledger,
     ledger_entries: RangeInclusive<u64>,
     other_shards: Snapshot,
@@ -87,12 +89,13 @@ impl Backup {
         }
     }
 
-    /// F11. Whether the new RW, with this `report`, lacks a record that is torn in the copy of the original RW's disk. If ROs
+    /// F11. Whether the new RW, with this `report`, lacks a record that is torn in a snapshot of the original RW's disk. If ROs
     /// acknowledge from memory, no disk shows whether that write was acknowledged.
     pub(super) fn lacks_torn_record(&self, report: &NodeReport) -> bool {
         let is_from_memory = matches!(report.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_)));
         let mut ends = report.failover.iter().flat_map(|failover| &failover.epochs);
         self.source == Source::AllDisks
+            && self.is_snapshot
             && is_from_memory
             && ends.any(|end| end.epoch == self.epoch && end.lsn < self.acknowledged_max)
     }
@@ -166,6 +169,7 @@ impl Cluster {
             Source::ArchiveAtLsn => durable_entries..=durable_entries,
         };
         let acknowledged_max = flushed_max(&self.site.data_dir(rw));
+        let is_snapshot = !self.chance.bool();
         let backup = Backup {
             name,
             problems,
@@ -173,11 +177,12 @@ impl Cluster {
             durable,
             epoch,
             acknowledged_max,
+            is_snapshot,
             ledger,
             ledger_entries,
             other_shards,
         };
-        let copy = if self.chance.bool() { copy_all } else { snapshot_all };
+        let copy = if is_snapshot { snapshot_all } else { copy_all };
         let copied = kernel::outside(|| {
             (0..NODES).try_for_each(|node| copy(&self.site.disk(node), &backup.disk(node)))?;
             let mut archive = self.site.archive.iter().filter(|_| !self.has_missing_archive());
