@@ -26,7 +26,7 @@
 //! | 6 | atomic commit (format 2) | see `record/commit.rs` and `record/receipt.rs` |
 //! | 7 | format: later entries keep their LSN and time (format 3) | u64 3 |
 //!
-//! The chain covers the body through its hash, so only 48 bytes are hashed under the append lock. The commit
+//! The chain covers the body through its hash, so linking a record hashes only 48 bytes. The commit
 //! LSN proves how far the log was durable, which distinguishes corruption from a torn tail. It also tells
 //! recovery how far the log was visible.
 //!
@@ -133,7 +133,7 @@ fn allows(kind: AnyKind, body_bytes: usize, name_bytes: usize) -> bool {
     }
 }
 
-/// A record whose body is encoded and hashed, which is done before any lock is taken.
+/// A record whose body is encoded and hashed, but not yet linked into the chain.
 #[derive(Debug)]
 pub struct Prepared {
     kind: AnyKind,
