@@ -1,5 +1,6 @@
 //! The state of one promotion attempt, and the checks between its steps.
 
+use std::iter;
 use std::time::Duration;
 
 use headwater_protocol::annotations::Annotations;
@@ -203,7 +204,7 @@ impl Attempt {
             candidate::pick(&self.survey, promises, self.target.as_ref(), self.mode)?;
         let promised = promises.iter().map(|promise| &promise.node);
         let quorum = Quorum::of(self.survey.nodes.iter().chain(promised.clone()));
-        let misses_successor = self.misses_epoch(&quorum)
+        let misses_successor = self.misses_epoch(&quorum, promised.clone())
             || (self.may_have_successor(&quorum) && !quorum.missing(promised.clone()).is_empty());
         let lossless = has_all_commits && !misses_successor && self.has_whole_log(candidate, promises);
         // The RW's own promise counts only if the candidate has what the RW has.
@@ -306,15 +307,17 @@ impl Attempt {
     }
 
     /// F11, F17. Whether a restarted RO has followed an epoch of which no responding node has a record. It persisted
-    /// that epoch's member list before it acknowledged anything.
-    fn misses_epoch(&self, quorum: &Quorum) -> bool {
+    /// that epoch's member list before it acknowledged anything. If the epoch began after the survey, only the views of the
+    /// `promised` nodes show it.
+    fn misses_epoch<'a>(&self, quorum: &Quorum, mut promised: impl Iterator<Item = &'a NodeView>) -> bool {
         let epoch = self.survey.epoch();
         let has_forgotten = |ro: &NodeView| quorum.may_have_lost_records(ro) && ro.members.epoch > epoch;
         let has_lost = |ro: &NodeView| ro.is_in_doubt(epoch.next()) && !ro.is_in_doubt(Epoch::MAX);
         // A copy of a directory may have followed any epoch, unless the RW still served or a quorum of others knows of none.
         let hides_epoch = self.cooperating_rw().is_none()
             && doubt::check(&self.survey, quorum, self.voters(), Epoch::MAX).is_err();
-        hides_epoch || self.voters().any(|ro| has_forgotten(ro) || has_lost(ro))
+        let shows_epoch = |ro: &NodeView| has_forgotten(ro) || has_lost(ro);
+        hides_epoch || self.voters().any(shows_epoch) || promised.any(shows_epoch)
     }
 
     fn needs_whole_log(&self) -> bool {
@@ -368,7 +371,7 @@ impl Attempt {
             Previous::Absent(_) => false,
             Previous::Former(rw) if self.doubts_own_log(rw) => false,
             Previous::Serving(_) => self.candidates().any(|ro| ro.attached),
-            Previous::SteppedDown(..) | Previous::Former(_) => !self.misses_epoch(&quorum),
+            Previous::SteppedDown(..) | Previous::Former(_) => !self.misses_epoch(&quorum, iter::empty()),
         };
         if reaches_whole_log {
             return Ok(());
@@ -378,8 +381,8 @@ impl Attempt {
         self.check_restarts(&quorum, self.voters())
     }
 
-    /// F11. Whether the `promised` nodes have all that the last RW flushed, although its own log is torn or a copy. It
-    /// flushed every acknowledged write, so it does not matter what the ROs had only in memory.
+    /// F11. Whether the `promised` nodes have all that the last RW flushed, although it doubts its own log. It flushed every
+    /// acknowledged write, so it does not matter what the ROs had only in memory. A known copy is assumed to be complete.
     fn has_records_of_rw<'a>(
         &self,
         quorum: &Quorum,
@@ -391,8 +394,12 @@ impl Attempt {
         let is_torn = rw.is_in_doubt(rw.epoch) && !is_copy;
         let has_torn_records = !is_torn || rw.is_doubt_covered_by(doubt::furthest_end(promised.clone()));
         // F3. Unless the whole cluster has moved, the original of a copy may have acknowledged more.
-        let is_current = !(is_copy || rw.is_renamed()) || quorum.has_moved_to(promised);
-        has_promised && has_torn_records && is_current && !rw.fsync_off && !self.misses_epoch(quorum)
+        let is_current = !(is_copy || rw.is_renamed()) || quorum.has_moved_to(promised.clone());
+        has_promised
+            && has_torn_records
+            && is_current
+            && !rw.fsync_off
+            && !self.misses_epoch(quorum, promised)
     }
 
     /// F11. Nodes that crash together tend to return together, and the RW has flushed every acknowledged write.

@@ -121,6 +121,24 @@ fn f11_a_torn_record_that_no_promising_node_is_known_to_have_may_be_a_lost_write
 }
 
 #[test]
+fn f11_a_promise_can_reveal_an_epoch_that_began_after_the_survey() {
+    let torn = after_torn_write(200);
+    let mut intact = after_torn_write(100);
+    (log(&mut intact[0]).doubt, log(&mut intact[0]).doubt_limit) = (None, None);
+    for mut nodes in [torn, intact] {
+        let attempt = plan(Mode::Failover, None, &nodes).unwrap();
+        assert!(!attempt.choose(&promises(&nodes)).unwrap().may_lose_writes);
+
+        // Node 2 has since followed another RW, acknowledged a write from memory, and restarted.
+        nodes[2].members.epoch = NEXT_TERM;
+        assert!(matches!(attempt.choose(&promises(&nodes)), Err(Refusal::Restarted(_))));
+        nodes.iter_mut().for_each(|node| node.uptime = RESTART_GRACE);
+        let choice = attempt.choose(&promises(&nodes)).unwrap();
+        assert!(choice.may_lose_writes && !choice.lossless, "{choice:?}");
+    }
+}
+
+#[test]
 fn f11_a_returning_rw_steps_down_only_once_it_can_ship_its_log() {
     let mut nodes = after_restart(2, CommitMode::Received(1));
     assert!(plan(Mode::Failover, None, &nodes).is_ok());
