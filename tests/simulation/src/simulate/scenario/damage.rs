@@ -107,6 +107,7 @@ impl Cluster {
         let mut stopped = if stops_all { Vec::from_iter(0..NODES) } else { victims.clone() };
         stopped.iter().for_each(|node| self.kill(*node));
         let mut damaged = Vec::new();
+        let mut files = Vec::new();
         for victim in victims.iter().copied() {
             let done = kernel::outside(|| damage_copy_of(&self.site, victim, lacks_epoch, &mut self.chance));
             let (name, file) = done.map_err(|error| format!("cannot damage a file: {error}"))?;
@@ -115,6 +116,7 @@ impl Cluster {
             info!(victim, rw, name, file = %file.display(), stops_all, "damaged a node");
             self.count(name);
             damaged.push(format!("{name} {} on node {victim}", file.display()));
+            files.push(file);
         }
         *self.outcome.faults.entry(format!("damaged-nodes-{}", victims.len())).or_default() += 1;
 
@@ -135,6 +137,9 @@ impl Cluster {
         self.heal().await.map_err(|why| format!("{}: {why}", damaged.join(", ")))?;
         if !self.has(Feature::Eviction) {
             return Ok(());
+        }
+        for file in &files {
+            self.until_all_have_evicted(file).await;
         }
         // The next damage must not hit the only valid copy.
         let _suspended = load.suspend_writes().await;
@@ -163,6 +168,7 @@ impl Cluster {
         };
         info!(?damage, file = %file.display(), "damaged the archive");
         *self.outcome.faults.entry("damaged-archive".into()).or_default() += 1;
+        self.until_all_have_evicted(&file).await;
         for node in &self.nodes {
             let reads_all = async || {
                 let connection = Connection::open(node.address(), PATIENCE).await.ok()?;

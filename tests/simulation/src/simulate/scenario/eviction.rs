@@ -1,5 +1,10 @@
 //! Seeds whose nodes keep so little in memory that most scans read history files.
 
+use std::path::Path;
+
+use headwater_harness::cluster::eventually;
+use headwater_wal::layers::LayerName;
+
 use super::{Cluster, NODES};
 use crate::simulate::features::Feature;
 
@@ -9,6 +14,17 @@ const EVICT_ABOVE: [&str; NODES] = ["64KiB", "72KiB", "80KiB"];
 impl Cluster {
     pub(super) fn evict_above(&self, node: usize) -> &'static str {
         if self.has(Feature::Eviction) { EVICT_ABOVE[node] } else { "off" }
+    }
+
+    /// If `file` is a history file or its stub, waits until the clients' writes have made every node evict its range. Only
+    /// then can they repair it (H7).
+    pub(super) async fn until_all_have_evicted(&self, file: &Path) {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let Some(layer) = LayerName::parse(name.trim_end_matches(".offloaded")) else { return };
+        for node in &self.nodes {
+            let has_evicted = async || (node.report().await.history?.end >= layer.to).then_some(());
+            eventually("every node has evicted the damaged file's entries", has_evicted).await;
+        }
     }
 
     /// No fault here corrupts a file, so no crash may look like that (H5).
