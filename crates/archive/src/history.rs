@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::contents::{Checkpoint, Contents, EpochObjects, LogObject};
 use crate::names::EpochDir;
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, json_checksum};
 
 /// Records hold neither the cluster name nor the segment size. If only records are left, the nodes' defaults apply.
 const DEFAULT_CLUSTER: &str = "headwater";
@@ -46,7 +46,7 @@ impl Log {
     }
 
     fn from_json(dir: EpochDir, json: &[u8]) -> serde_json::Result<Log> {
-        let log: Log = serde_json::from_slice(json)?;
+        let log: Log = json_checksum::decode(json)?;
         if log.is_valid() && log.history.current().map(EpochDir::of) == Some(dir) {
             Ok(log)
         } else {

@@ -23,6 +23,7 @@ mod contents;
 mod coverage;
 mod error;
 mod history;
+mod json_checksum;
 mod layers;
 mod listing;
 mod location;

@@ -12,7 +12,7 @@ use tracing::warn;
 use super::Archiver;
 use crate::contents::Contents;
 use crate::names::{EpochDir, ObjectName};
-use crate::{ArchiveError, Log, branches};
+use crate::{ArchiveError, Log, branches, json_checksum};
 
 /// `history.json`, as its RW writes it.
 #[derive(Serialize, Deserialize)]
@@ -100,7 +100,7 @@ impl Archiver {
         let Some(object) = contents.of(self.epoch()).and_then(|objects| objects.history.as_ref()) else {
             return Ok(None);
         };
-        Ok(serde_json::from_slice(&self.archive.get(&object.location).await?).ok())
+        Ok(json_checksum::decode(&self.archive.get(&object.location).await?).ok())
     }
 
     /// Before log format 4, an RW repeats its epoch's directory after a rollback. Uploads would mix the two branches,
@@ -160,7 +160,7 @@ impl Archiver {
         let (log, first_chain) =
             (Log { cluster, cluster_id, segment_bytes, history }, Some(self.wal.first_record().chain));
         let path = self.archive.path(dir, ObjectName::History);
-        let json = serde_json::to_vec_pretty(&Claim { log, first_chain })
+        let json = json_checksum::encode(&Claim { log, first_chain })
             .map_err(|source| ArchiveError::History { object: path.to_string(), source })?;
         self.put(&path, json.into()).await
     }

@@ -33,6 +33,26 @@ async fn a_missing_directory_is_reported_and_never_created() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_cluster_id_does_not_make_the_archive_another_clusters() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    let mut node = rw(dir.path(), "rw", archive.display()).await;
+    archived(&node, append(&node).await).await;
+    node.kill();
+    let history = &objects(&archive, "history.json")[0];
+    let json = fs::read_to_string(history).unwrap();
+    let parsed: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let cluster_id = parsed["cluster_id"].as_str().unwrap();
+    fs::write(history, json.replace(cluster_id, "ffffffff-ffff-ffff-ffff-ffffffffffff")).unwrap();
+
+    node.start().await;
+    let lsn = append(&node).await;
+    archived(&node, lsn).await;
+    assert_eq!(restore_anywhere(&archive, &[]).await.1["lsn"], lsn.get());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_archive_in_memory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::rw(dir.path(), "rw");
