@@ -109,6 +109,11 @@ async fn restore(args: &[&str]) -> (i32, Value) {
     support::headwater(&[], &[&["restore"], args].concat()).await
 }
 
+async fn restore_anywhere(archive: &Path, until: &[&str]) -> (i32, Value) {
+    let to = tempfile::tempdir().unwrap();
+    restore(&[&[archive.to_str().unwrap(), "--to", to.path().to_str().unwrap()], until].concat()).await
+}
+
 /// Restores the archive in `dir` with the flags `until`, and starts an RW on the result. Returns it and its
 /// contents.
 async fn restored(dir: &Path, name: &str, until: &[&str]) -> (Node, Snapshot) {

@@ -19,11 +19,6 @@ async fn assert_problem(archive: &Path, problem: &str, ranges: usize) {
     }
 }
 
-async fn restore_anywhere(archive: &Path, until: &[&str]) -> (i32, Value) {
-    let to = tempfile::tempdir().unwrap();
-    restore(&[&[archive.to_str().unwrap(), "--to", to.path().to_str().unwrap()], until].concat()).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_truncated_and_missing_objects_are_found() {
     let dir = tempfile::tempdir().unwrap();
