@@ -157,7 +157,11 @@ impl Cluster {
             self.count("backup-with-torn-record");
             expected.push(ProblemKind::WritesLost);
         }
-        self.check_status(&expected).await?;
+        tokio::select! {
+            biased;
+            checked = self.check_status(&expected) => checked?,
+            never = self.delete_corrupt_objects(), if backup.has_damaged_archive => match never {},
+        }
 
         let mut ledger = Ledger::new(&format!("after-{}", backup.name));
         ledger.append(&self.client(), 3).await?;

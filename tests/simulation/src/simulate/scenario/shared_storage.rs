@@ -30,8 +30,8 @@ impl Cluster {
         let failed = |error| format!("cannot prune the archive: {error}");
         let archive = Archive::open(ARCHIVE).map_err(failed)?;
         // A checkpoint from a clock that is ahead never expires, and `prune` stops at a damaged object.
-        let has_fault = |name: &str| self.outcome.faults.contains_key(name);
-        let (may_be_empty, may_fail) = (has_fault("clock"), has_fault("damaged-archive"));
+        let may_be_empty = self.outcome.faults.contains_key("clock");
+        let may_fail = self.has_damaged_archive();
         let plan =
             eventually("a checkpoint is archived", async || match archive.plan_prune(u64::MAX).await {
                 Err(ArchiveError::Nothing) | Ok(PrunePlan { base: None, .. }) => {
@@ -61,16 +61,20 @@ impl Cluster {
         self.outcome.archive_read_bytes += tokio::select! {
             biased;
             bytes = read_all => bytes?,
-            never = self.delete_corrupt_objects() => match never {},
+            never = self.delete_corrupt_objects(), if self.has_damaged_archive() => match never {},
         };
         Ok(())
     }
 
+    pub(super) fn has_damaged_archive(&self) -> bool {
+        self.outcome.faults.contains_key("damaged-archive")
+    }
+
     /// Does what the manual tells an operator to do with a corrupt object that the RW has not offloaded itself.
-    async fn delete_corrupt_objects(&self) -> Infallible {
+    pub(super) async fn delete_corrupt_objects(&self) -> Infallible {
         loop {
             tokio::time::sleep(OPERATOR_DELAY).await;
-            for node in self.nodes.iter().filter(|_| self.outcome.faults.contains_key("damaged-archive")) {
+            for node in &self.nodes {
                 let error = node.report().await.history.and_then(|history| history.offload_error);
                 if let Some(object) =
                     error.as_ref().and_then(|error| error.strip_suffix(" is corrupt in the archive"))

@@ -56,6 +56,8 @@ pub(super) struct Backup {
     pub(super) name: &'static str,
     /// The problems in the original's status.
     pub(super) problems: Vec<ProblemKind>,
+    /// The scenario has damaged the original's archive. The status may report that only after the backup.
+    pub(super) has_damaged_archive: bool,
     source: Source,
     /// The source has the log up to here.
     durable: Lsn,
@@ -173,6 +175,7 @@ impl Cluster {
         let backup = Backup {
             name,
             problems,
+            has_damaged_archive: self.has_damaged_archive(),
             source,
             durable,
             epoch,
