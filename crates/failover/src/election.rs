@@ -3,7 +3,7 @@
 //! The key only selects the node that attempts a promotion. The promotion still checks the quorum and the
 //! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
 
-mod preemption;
+pub(crate) mod preemption;
 mod handover;
 mod stall;
 

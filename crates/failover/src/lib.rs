@@ -47,5 +47,6 @@ pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
     pub use crate::drill::{DrillDetector, EtcdAccess};
+    pub use crate::election::preemption::finds_holder_serving;
     pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
 }

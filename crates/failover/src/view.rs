@@ -69,6 +69,8 @@ pub struct NodeView {
     pub etcd_failing: bool,
     /// The highest epoch in etcd, if it has read that since it last had an RW.
     pub etcd_epoch: Option<Epoch>,
+    /// On an RO: the epoch in the leader key, if its latest probe found the holder serving with enough ROs attached.
+    pub reached_epoch: Option<Epoch>,
     /// Its member list.
     pub members: Members,
     /// The default commit mode of its last RW.
@@ -127,6 +129,7 @@ impl NodeView {
             disk_latency: health.and_then(|health| health.disk_latency_ms).map(Duration::from_millis),
             etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
             etcd_epoch: health.and_then(|health| health.election.etcd_epoch),
+            reached_epoch: health.and_then(|health| health.election.reached_epoch),
             members: report.members.clone(),
             commit: report.commit,
             received: report.positions.received.unwrap_or_default(),

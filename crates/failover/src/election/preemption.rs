@@ -201,6 +201,8 @@ pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]
         Fault::Superseded if rws.clone().next().is_some() && keeps_commits => ro.promised > epoch,
         // A live RW keeps its key rather than lose the writes that a restarted RO has forgotten (F11).
         _ if quorum.may_have_lost_records(ro) && !is_covered(ro, nodes) => false,
+        // An RO that is catching up is stale too, although it reaches the RW.
+        Fault::Unreachable if ro.reached_epoch == Some(epoch) => false,
         Fault::Unreachable | Fault::TooFewFollowers => has_long_been_stale(ro),
         Fault::DiskHung => true,
         Fault::Superseded => ro.promised > epoch,
@@ -229,6 +231,13 @@ pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]
         && reachable >= quorum.commit_size()
         && !is_switchover
         && has_successor
+}
+
+/// F14. Whether the `probe` of the RO `own` shows that the `holder` can commit, once its ROs have caught up.
+pub fn finds_holder_serving(own: &NodeView, holder: Uuid, probe: Probe) -> bool {
+    let Probe::Responded(rw) = probe else { return false };
+    let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
+    rw.role == NodeRole::Rw && rw.id == holder && own.promised <= rw.epoch && rw.followers >= needed
 }
 
 /// F11. Whether a former RW among `nodes` has every acknowledged write that `restarted` can have forgotten. An RO stores an

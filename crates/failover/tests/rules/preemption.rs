@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
+use headwater_failover::internal::finds_holder_serving;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Lsn;
 
@@ -149,6 +150,30 @@ fn f14_restarted_ros_preempt_if_the_last_rw_is_among_them_with_its_whole_log() {
             !may_preempt(Fault::Unreachable, NEXT_TERM, TTL, &ros),
             "it may have confirmed the holder's writes"
         );
+    }
+}
+
+#[test]
+fn f14_an_ro_that_is_catching_up_is_no_witness_that_the_rw_is_unreachable() {
+    let mut ros = detached(3, 1);
+    (ros[1].attached, ros[1].lease_expired) = (true, true);
+    assert!(may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "a link outlasts a frozen RW");
+    ros[1].reached_epoch = Some(FIRST);
+    assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros));
+    assert!(may_preempt(Fault::Unreachable, NEXT_TERM, TTL, &ros), "it reached an earlier holder");
+}
+
+#[test]
+fn f14_a_holder_is_serving_only_as_the_rw_with_enough_ros() {
+    let ro = &detached(3, 1)[0];
+    let rw = changed(&cluster(3, 1)[0], |rw| (rw.followers, rw.silent_followers) = (1, 1));
+    assert!(finds_holder_serving(ro, id(0), Probe::Responded(&rw)));
+    assert!(!finds_holder_serving(ro, id(0), Probe::Silent));
+    assert!(!finds_holder_serving(&changed(ro, |ro| ro.promised = NEXT_TERM), id(0), Probe::Responded(&rw)));
+    let flaws: [fn(&mut NodeView); 3] =
+        [|rw| rw.followers = 0, |rw| rw.role = NodeRole::Ro, |rw| rw.id = id(9)];
+    for flaw in flaws {
+        assert!(!finds_holder_serving(ro, id(0), Probe::Responded(&changed(&rw, flaw))));
     }
 }
 

@@ -66,6 +66,9 @@ pub struct ElectionStatus {
     pub etcd_epoch: Option<crate::Epoch>,
     /// Why electing one of the responding nodes could lose writes, and the command that accepts that.
     pub error: Option<String>,
+    /// The epoch in the leader key, if this RO's latest probe found its holder serving with enough ROs attached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reached_epoch: Option<crate::Epoch>,
 }
 
 /// A step of a wall clock by more than 2 s.

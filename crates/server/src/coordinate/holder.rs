@@ -7,6 +7,7 @@ use headwater_client::{ClientError, ControlPlane};
 use headwater_coordination::{Error, Holder, Holding, NotAcquired};
 use headwater_failover::NodeView;
 use headwater_failover::election::{self, Fault, Probe, Watchdog};
+use headwater_failover::internal::finds_holder_serving;
 use headwater_protocol::Epoch;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -25,6 +26,8 @@ pub(super) struct Monitor {
     watchdog: Watchdog,
     /// The last probe got neither a response nor a refusal.
     pub(super) is_silent: bool,
+    /// The holder's epoch, if the last check probed it and found it serving.
+    pub(super) reached_epoch: Option<Epoch>,
     started: Instant,
 }
 
@@ -32,7 +35,7 @@ impl Monitor {
     pub(super) fn new(holder: Holder, ttl: Duration, lease: Duration) -> Monitor {
         let mut watchdog = Watchdog::new(holder.node, holder.epoch, ttl);
         watchdog.lease = lease;
-        Monitor { holder, watchdog, is_silent: false, started: Instant::now() }
+        Monitor { holder, watchdog, is_silent: false, reached_epoch: None, started: Instant::now() }
     }
 
     /// Whether the last probe found a fault that has not yet lasted long enough to justify a preemption.
@@ -42,6 +45,7 @@ impl Monitor {
 
     /// Probes the holder if the RO `own` has a reason to. Returns a fault that justifies a preemption.
     pub(super) async fn check(&mut self, peers: &Peers, own: &NodeView) -> Option<Fault> {
+        self.reached_epoch = None;
         if !self.watchdog.must_probe(own) {
             self.is_silent = false;
             return None;
@@ -57,6 +61,7 @@ impl Monitor {
             Err(_) => Probe::Silent,
         };
         self.is_silent = matches!(probe, Probe::Silent);
+        self.reached_epoch = finds_holder_serving(own, self.holder.node, probe).then_some(self.holder.epoch);
         self.watchdog.observe(own, probe, sent, self.started.elapsed())
     }
 

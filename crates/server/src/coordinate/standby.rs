@@ -55,6 +55,8 @@ pub(super) struct Standby<'a> {
     /// Whether the next survey waits for slow nodes. After a survey without a quorum, every other one does.
     awaits_slow_nodes: bool,
     reason: LastReason,
+    /// What this node's status says about elections.
+    status: ElectionStatus,
 }
 
 impl Standby<'_> {
@@ -68,6 +70,7 @@ impl Standby<'_> {
             monitor: None,
             awaits_slow_nodes: false,
             reason: LastReason::default(),
+            status: ElectionStatus::default(),
         }
     }
 
@@ -104,6 +107,15 @@ impl Standby<'_> {
         }
     }
 
+    fn report_nomination(&mut self, etcd_epoch: Option<Epoch>, refusal: Option<&Refusal>) {
+        self.status.etcd_epoch = etcd_epoch;
+        // The status derives a missing quorum by itself, and a lost race needs no operator.
+        self.status.error = refusal
+            .filter(|refusal| !matches!(refusal, Refusal::NoQuorum { .. } | Refusal::Lost(_)))
+            .map(Refusal::to_string);
+        self.node.current.set_election(self.status.clone());
+    }
+
     /// Returns the holder's fault if this node may campaign against it. Otherwise waits for one poll interval.
     async fn watch(&mut self, own: Option<&NodeView>, holder: Option<&Holder>) -> Option<Fault> {
         let mut poll = if own.is_some_and(|own| !own.keeps_log) { IDLE_POLL } else { RETRY };
@@ -115,6 +127,8 @@ impl Standby<'_> {
             let monitor =
                 self.monitor.get_or_insert_with(|| Monitor::new(holder.clone(), ttl, self.node.lease));
             let fault = monitor.check(&self.node.peers, own).await;
+            self.status.reached_epoch = monitor.reached_epoch;
+            self.node.current.set_election(self.status.clone());
             if fault.is_some() && self.elector.may_challenge(own, self.started.elapsed()) {
                 return fault;
             }
@@ -160,7 +174,7 @@ impl Standby<'_> {
         let view = NodeView::of(&self.node.address, &report);
         self.node.key.observe(&view);
         if view.role != NodeRole::Ro || view.attached {
-            self.node.current.set_election(ElectionStatus::default());
+            self.report_nomination(None, None);
         }
         if view.role == NodeRole::Ro && self.node.key.held().is_some() {
             self.node.key.release().await;
@@ -224,7 +238,7 @@ impl Standby<'_> {
             }
         }
         let nomination = self.elector.nominate(own, &nodes, &published);
-        self.node.current.set_election(election_status(etcd_epoch, nomination.as_ref().err()));
+        self.report_nomination(etcd_epoch, nomination.as_ref().err());
         let nomination = nomination.map_err(PromotionError::from)?;
         self.awaits_slow_nodes = false;
 
@@ -288,14 +302,4 @@ impl Standby<'_> {
         let holding = holding.filter(|_| persists);
         Ok(if fault == Fault::Ended { holding.map(Holding::ended) } else { holding })
     }
-}
-
-fn election_status(etcd_epoch: Option<Epoch>, refusal: Option<&Refusal>) -> ElectionStatus {
-    let mut status = ElectionStatus::default();
-    status.etcd_epoch = etcd_epoch;
-    // The status derives a missing quorum by itself, and a lost race needs no operator.
-    status.error = refusal
-        .filter(|refusal| !matches!(refusal, Refusal::NoQuorum { .. } | Refusal::Lost(_)))
-        .map(Refusal::to_string);
-    status
 }
