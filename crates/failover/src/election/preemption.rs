@@ -111,8 +111,8 @@ impl Watchdog {
 
     /// Records a probe that was `sent` earlier and ended `now`. Returns the fault, once it justifies a preemption.
     pub fn observe(&mut self, own: &NodeView, probe: Probe, sent: Duration, now: Duration) -> Option<Fault> {
-        let is_holder = |node: &NodeView| node.role == NodeRole::Rw && node.id == self.id;
-        let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
+        let is_holder = |node: &NodeView| runs_as_rw(node, self.id);
+        let needed = followers_needed(own);
         let fault = match probe {
             Probe::Responded(rw)
                 if is_holder(rw) && rw.disk_wait >= self.ttl && rw.disk_latency.is_none() =>
@@ -236,8 +236,16 @@ pub fn may_preempt(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]
 /// F14. Whether the `probe` of the RO `own` shows that the `holder` can commit, once its ROs have caught up.
 pub fn finds_holder_serving(own: &NodeView, holder: Uuid, probe: Probe) -> bool {
     let Probe::Responded(rw) = probe else { return false };
-    let needed = own.commit.map_or(0, |commit| usize::from(commit.replicas()));
-    rw.role == NodeRole::Rw && rw.id == holder && own.promised <= rw.epoch && rw.followers >= needed
+    runs_as_rw(rw, holder) && own.promised <= rw.epoch && rw.followers >= followers_needed(own)
+}
+
+fn runs_as_rw(node: &NodeView, id: Uuid) -> bool {
+    node.role == NodeRole::Rw && node.id == id
+}
+
+/// How many ROs a commit waits for, as far as `own` knows.
+fn followers_needed(own: &NodeView) -> usize {
+    own.commit.map_or(0, |commit| usize::from(commit.replicas()))
 }
 
 /// F11. Whether a former RW among `nodes` has every acknowledged write that `restarted` can have forgotten. An RO stores an
