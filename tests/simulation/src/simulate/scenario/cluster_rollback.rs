@@ -23,6 +23,8 @@ const ABANDONED_BYTE: u8 = b'a';
 const CURRENT_BYTE: u8 = b'c';
 /// Long enough for a node to offload its files, if it takes the abandoned branch's for copies.
 const OFFLOAD_DELAY: Duration = Duration::from_secs(2);
+/// The accidents that can start an RW from a snapshot.
+const OLD_DISK_ACCIDENTS: [&str; 3] = ["rolled-back-rw", "rolled-back-ro", "cloned-rw"];
 
 impl Cluster {
     /// Copies the disks, archives entries that no client records, and puts the copies back. Other entries then take their
@@ -97,14 +99,17 @@ impl Cluster {
 
     /// Does what the manual tells an operator to do with a diverged archive.
     pub(super) async fn remove_abandoned_branch(&mut self) -> Result<(), String> {
-        let dirs = std::mem::take(&mut self.abandoned);
-        // A single rolled-back node leaves no directory, but can leave the hold.
-        let may_have_hold =
-            ["rolled-back-rw", "rolled-back-ro"].iter().any(|name| self.outcome.faults.contains_key(*name));
-        if dirs.is_empty() && !may_have_hold {
+        let mut dirs = std::mem::take(&mut self.abandoned);
+        let failed = |error: io::Error| format!("cannot remove the abandoned branch: {error}");
+        // One node with an old disk commits nothing. But it can leave the hold, and mark an epoch as repeated.
+        let had_old_disk = OLD_DISK_ACCIDENTS.iter().any(|name| self.outcome.faults.contains_key(*name));
+        if had_old_disk {
+            dirs.extend(kernel::outside(repetition_markers).map_err(failed)?);
+            dirs.sort();
+            dirs.dedup();
+        } else if dirs.is_empty() {
             return Ok(());
         }
-        let failed = |error: io::Error| format!("cannot remove the abandoned branch: {error}");
         kernel::outside(|| dirs.iter().try_for_each(fs::remove_dir_all)).map_err(failed)?;
         // An RW that has listed those directories may still write the hold.
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -125,7 +130,20 @@ fn data(branch: u8, seqno: u64) -> Vec<u8> {
 
 fn directories_after(epoch: Epoch) -> io::Result<Vec<PathBuf>> {
     let first = Path::new(ARCHIVE).join(format!("{:020}", epoch.next().get()));
+    Ok(directories()?.into_iter().filter(|dir| *dir > first).collect())
+}
+
+/// Before log format 4, an RW that repeats an epoch creates a directory `DIR-ID` beside that epoch's `DIR`.
+fn repetition_markers() -> io::Result<Vec<PathBuf>> {
+    let is_marker = |dir: &PathBuf| {
+        let name_parts = dir.to_str().and_then(|name| name.rsplit_once('-'));
+        name_parts.is_some_and(|(repeated, _)| Path::new(repeated).is_dir())
+    };
+    Ok(directories()?.into_iter().filter(is_marker).collect())
+}
+
+fn directories() -> io::Result<Vec<PathBuf>> {
     let mut dirs = fs::read_dir(ARCHIVE)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    dirs.retain(|dir| dir.is_dir() && *dir > first);
+    dirs.retain(|dir| dir.is_dir());
     Ok(dirs)
 }
