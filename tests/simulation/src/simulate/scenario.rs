@@ -390,15 +390,17 @@ impl Cluster {
         self.heal_with(Recovery::PATIENT).await
     }
 
-    /// F17: without etcd, a restarted RW can take its role back from a healthy cluster. The final checks use single
-    /// connections, which that switchover would close.
+    /// F17: without etcd, a restarted RW can promote another node, and then take its role back from the healthy cluster.
+    /// An accident needs the RW to stay, and the final checks use single connections, which that switchover would close.
     async fn heal_until_stable(&mut self, recovery: Recovery) -> Result<usize, String> {
         /// Twice the interval at which that node checks whether it has caught up.
         const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
-        if self.etcd.is_none() {
-            self.heal_with(recovery).await?;
-            tokio::time::sleep(SWITCH_BACK_MAX).await;
+        let rw = self.heal_with(recovery).await?;
+        let was_not_promoted = |status: NodeStatus| status.role == Role::Rw && !status.epoch.begins_term();
+        if self.etcd.is_some() || self.status(rw).await.is_some_and(was_not_promoted) {
+            return Ok(rw);
         }
+        tokio::time::sleep(SWITCH_BACK_MAX).await;
         self.heal_with(recovery).await
     }
 

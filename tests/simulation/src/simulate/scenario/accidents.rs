@@ -32,7 +32,7 @@ impl Cluster {
             // An RW refuses the command while it serves without the leader key.
             tokio::time::sleep_until(self.key_restored_at.into()).await;
         }
-        let rw = self.heal().await?;
+        let rw = self.heal_until_stable(Recovery::PATIENT).await?;
         if accident == Accident::CommitModeChange {
             // It also refuses until it has noticed that its disk has room again.
             let has_room = async || (!self.nodes[rw].status().await.disk_full).then_some(());
@@ -129,6 +129,6 @@ impl Testbed for Cluster {
     }
 
     async fn recover(&mut self, recovery: Recovery) -> Result<usize, String> {
-        self.heal_with(recovery).await
+        self.heal_until_stable(recovery).await
     }
 }
