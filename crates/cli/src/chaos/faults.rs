@@ -36,17 +36,17 @@ impl Chaos {
             Fault::DamagedFile => self.with_files_of(ro, files::damage_one).await?,
             Fault::FullDisk => self.fill_disk().await?,
             Fault::Storm => self.storm(rw).await,
-            Fault::RolledBackRw => self.accident(fault, Accident::RolledBackRw, rw).await?,
-            Fault::RolledBackRo => self.accident(fault, Accident::RolledBackRo, rw).await?,
-            Fault::ClonedRw => self.accident(fault, Accident::ClonedRw, rw).await?,
-            Fault::ClonedRo => self.accident(fault, Accident::ClonedRo, rw).await?,
-            Fault::WipedRw => self.accident(fault, Accident::WipedRw, rw).await?,
-            Fault::WipedRo => self.accident(fault, Accident::WipedRo, rw).await?,
-            Fault::WipedFirstNode => self.accident(fault, Accident::WipedFirstNode, rw).await?,
-            Fault::ConcurrentPromotions => self.accident(fault, Accident::ConcurrentPromotions, rw).await?,
-            Fault::InterruptedSwitchover => self.accident(fault, Accident::InterruptedSwitchover, rw).await?,
-            Fault::NonVoter => self.accident(fault, Accident::NonVoter, rw).await?,
-            Fault::CommitModeChange => self.accident(fault, Accident::CommitModeChange, rw).await?,
+            Fault::RolledBackRw => self.accident(fault, Accident::RolledBackRw).await?,
+            Fault::RolledBackRo => self.accident(fault, Accident::RolledBackRo).await?,
+            Fault::ClonedRw => self.accident(fault, Accident::ClonedRw).await?,
+            Fault::ClonedRo => self.accident(fault, Accident::ClonedRo).await?,
+            Fault::WipedRw => self.accident(fault, Accident::WipedRw).await?,
+            Fault::WipedRo => self.accident(fault, Accident::WipedRo).await?,
+            Fault::WipedFirstNode => self.accident(fault, Accident::WipedFirstNode).await?,
+            Fault::ConcurrentPromotions => self.accident(fault, Accident::ConcurrentPromotions).await?,
+            Fault::InterruptedSwitchover => self.accident(fault, Accident::InterruptedSwitchover).await?,
+            Fault::NonVoter => self.accident(fault, Accident::NonVoter).await?,
+            Fault::CommitModeChange => self.accident(fault, Accident::CommitModeChange).await?,
             Fault::DeadRw => self.dead_rw(fault, rw).await?,
             Fault::FrozenRw => self.frozen_rw(fault, rw).await?,
             Fault::IsolatedRw => self.partition(fault, rw, &others).await?,
@@ -70,7 +70,8 @@ impl Chaos {
         Ok(())
     }
 
-    async fn accident(&mut self, fault: Fault, accident: Accident, rw: usize) -> Result<(), String> {
+    async fn accident(&mut self, fault: Fault, accident: Accident) -> Result<(), String> {
+        let rw = self.stable_rw().await?;
         self.say(fault.to_string());
         let load = self.load.take().ok_or("the load has stopped")?;
         let recovered = accident.inject(self, &load, rw).await;

@@ -47,7 +47,7 @@ impl Chaos {
         }
     }
 
-    /// Returns the RW for the final comparison, whose connections a change of roles would close.
+    /// Returns the RW once it will keep its role. An accident relies on that, and so do the final comparison's connections.
     pub(super) async fn stable_rw(&mut self) -> Result<usize, String> {
         // F17: without etcd, a restarted RW can take its role back from a healthy cluster.
         if !self.report.etcd {
