@@ -4,6 +4,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use headwater_client::{Cas, Options, Promotion};
+use headwater_failover::NodeView;
 use headwater_harness::small_disk::SmallDisk;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
@@ -161,6 +162,24 @@ async fn f14_an_rw_that_responds_but_cannot_be_attached_to_loses_the_key() {
     start_uncommitted_write(&cluster.rw).await;
     // The preempted RW may win a second election, and then has a new socket.
     one_takes_over(&Vec::from_iter(cluster.nodes())).await;
+}
+
+/// Without a lease, this RO looks like one that is cut off. A survey must learn that the RW serves without it.
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_ro_without_a_lease_reports_whether_it_finds_the_rw_serving() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, ENDLESS_TTL, "flushed 1").await;
+    prepare(&cluster).await;
+    fs::remove_file(cluster.rw.data_dir().join("rw.sock")).unwrap();
+    cluster.ros[0].kill();
+    cluster.ros[0].spawn();
+    let reports = async |ro: &Node, epoch: Option<Epoch>| {
+        let report = ro.open(PATIENCE).await.ok()?.report(PATIENCE).await.ok()?;
+        (NodeView::of(ro.address(), &report).reached_epoch == epoch).then_some(())
+    };
+    eventually("the RO finds the RW serving", async || reports(&cluster.ros[0], Some(FIRST)).await).await;
+    cluster.ros[1].kill();
+    eventually("the RO finds that the RW cannot commit", async || reports(&cluster.ros[0], None).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
