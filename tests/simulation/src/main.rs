@@ -33,7 +33,8 @@
 //! - Writes and strong reads must resume while the faults last, if enough nodes can work together. They may wait for an
 //!   absent member only if their segment files leave room for an acknowledged write that none of them has (F17).
 //!   Without etcd, they may also wait if a torn log has moved the role to a node that an injected fault then affects. The
-//!   report counts both kinds, as `justified_waits` and `waits_for_operator`.
+//!   report counts both kinds, as `justified_waits` and `waits_for_operator`. They must resume within 60 s of virtual
+//!   time. With a slow disk, that time counts from the last progress of an RO that commits need and that is catching up.
 //! - When a turn's faults end, the cluster must recover without an operator, unless one had started a promotion.
 //! - With etcd, no operator ever helps. A single fault of one host or link may stop writes for at most `etcd_ttl` plus
 //!   3 s of virtual time, 2 s after a kill, or 8 s with a slow disk. A fault on one RO must cause no failover.

@@ -3,6 +3,7 @@
 mod accidents;
 mod application;
 mod availability;
+mod catch_up;
 mod cluster_rollback;
 mod damage;
 mod doubt;

@@ -14,6 +14,7 @@ use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
 use tracing::info;
 
+use super::catch_up::CatchUp;
 use super::faults::Fault;
 use super::{Cluster, ETCD_TTL, LEASE, NODES, PATIENCE};
 use crate::kernel::{self, ProcessState};
@@ -120,6 +121,9 @@ impl Cluster {
         let probes = select_all(nodes.iter().map(|node| Box::pin(probe(node, &acknowledged))));
         let served = async {
             let has_written = || acknowledged.get().sent > began + hold;
+            let needed = usize::from(self.features.commit.replicas());
+            let mut catch_up = CatchUp::default();
+            let mut progressed_at = began;
             while !self.supervise_until(WAIT_CHECK_INTERVAL, has_written).await? {
                 let reports = self.log_statuses().await;
                 let rw = self.expected_rw(rw, &reports);
@@ -129,7 +133,10 @@ impl Cluster {
                 if self.must_wait(rw, faults).await {
                     return Err(NoService::WriteAtRisk);
                 }
-                if began.elapsed() > PATIENCE {
+                if faults.contains(&Fault::SlowDisk) && catch_up.has_advanced(&reports, needed) {
+                    progressed_at = Instant::now();
+                }
+                if progressed_at.elapsed() > PATIENCE {
                     return Err(NoService::Failed(format!(
                         "no node acknowledged a write within {PATIENCE:?}"
                     )));
