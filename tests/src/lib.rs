@@ -1,5 +1,6 @@
 //! Fixtures for the process tests in `tests/`, on top of [`headwater_harness`].
 //!
+//! - `internal` is the test kit: helpers for clusters, nodes, commands, files and relays.
 //! - [`etcd`], [`postgresql`] and [`s3`] start private servers.
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
@@ -17,5 +18,7 @@ pub mod nodejs;
 pub mod batch;
 pub mod application;
 pub mod reordering;
+#[doc(hidden)]
+pub mod internal;
 
 pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};

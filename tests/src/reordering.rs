@@ -9,9 +9,9 @@ use std::time::Duration;
 use headwater_protocol::regions::{log, region};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+
+use crate::internal::Relay;
 
 const WRITE: u64 = 1;
 /// The size of the pieces of a write to the ring buffer. Control words travel singly.
@@ -20,9 +20,8 @@ const WINDOW: Duration = Duration::from_millis(1);
 
 /// A running proxy. Dropping it closes its connections.
 pub struct ReorderingLink {
-    address: String,
+    relay: Relay,
     delayed: watch::Sender<Vec<usize>>,
-    _listener: JoinSet<()>,
 }
 
 struct Frame {
@@ -35,25 +34,21 @@ struct Frame {
 impl ReorderingLink {
     /// Listens on a free loopback port, for ROs that reach the RW at `rw` without TLS or a login.
     pub async fn start(rw: &str) -> ReorderingLink {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        let ((delayed, rules), rw, mut task) = (watch::channel(Vec::new()), rw.to_owned(), JoinSet::new());
-        task.spawn(async move {
-            let mut directions = JoinSet::new();
-            while let Ok((ro, _)) = listener.accept().await {
-                let Ok(rw) = TcpStream::connect(&rw).await else { continue };
-                let _ = (ro.set_nodelay(true), rw.set_nodelay(true));
-                let ((from_ro, to_ro), (from_rw, to_rw)) = (ro.into_split(), rw.into_split());
-                directions.spawn(forward(from_ro, to_rw, rules.clone()));
-                directions.spawn(forward(from_rw, to_ro, rules.clone()));
-            }
+        let (delayed, rules) = watch::channel(Vec::new());
+        let relay = Relay::start(rw, move |ro, rw| {
+            let (from_ro, to_ro) = ro.into_split();
+            let (from_rw, to_rw) = rw.into_split();
+            let upstream = forward(from_ro, to_rw, rules.clone());
+            let downstream = forward(from_rw, to_ro, rules.clone());
+            // Each direction ends by itself, as on a real link.
+            async { tokio::join!(upstream, downstream).0 }
         });
-        ReorderingLink { address, delayed, _listener: task }
+        ReorderingLink { relay: relay.await, delayed }
     }
 
     /// Where it listens.
     pub fn address(&self) -> &str {
-        &self.address
+        self.relay.address()
     }
 
     /// Lets everything else overtake the writes to these words of the log region, until the next call.

@@ -5,29 +5,30 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::{Client, Commit, CommitMode, Options, RECEIPTS_KEPT};
 use headwater_tests::cluster::{Cluster, connect};
+use headwater_tests::internal::{
+    ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
+    shard as name,
+};
 use serde_json::json;
-
-use crate::commits::relay::{Fault, Relay, is_write};
-use crate::commits::support::{cli, client, committed, contents, name, options, seqno};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_response_is_settled_by_the_receipt() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (rw, client) = (cluster.rw.address(), client(&cluster).await);
+    let (rw, client) = (cluster.rw.address(), cluster.unrecorded_client().await);
     let append = "append s same --producer p --sequence 1";
     client.append(&name("s"), "same".into()).await.unwrap();
-    let relay = Relay::start(rw, Fault::LoseResponse(is_write)).await;
-    let (code, first) = cli(&relay.address, append).await;
+    let relay = FaultyRelay::start(rw, Fault::LoseResponse(is_write)).await;
+    let (code, first) = cli_at(relay.address(), append).json().await;
     assert_eq!((code, &first["seqno"], &first["repeated"]), (0, &json!(1), &json!(true)), "{first}");
-    assert_eq!(contents(&client, "s").await.len(), 2);
+    assert_eq!(scan_data(&client, "s").await.len(), 2);
 
     // Neither equal bytes from another writer nor the entry's removal changes the result.
     committed(&client, Commit::new().append(&name("s"), "same").truncate(&name("s"), seqno(2))).await;
-    assert_eq!(cli(rw, append).await.1["seqno"], 1);
+    assert_eq!(cli_at(rw, append).json().await.1["seqno"], 1);
     assert_eq!(client.delete(&name("s")).await.unwrap().removed, 1);
-    assert_eq!(cli(rw, append).await.1["seqno"], 1);
+    assert_eq!(cli_at(rw, append).json().await.1["seqno"], 1);
     assert_eq!(
-        cli(rw, "append s same --producer p --sequence 2").await.1["error"]["reason"],
+        cli_at(rw, "append s same --producer p --sequence 2").json().await.1["error"]["reason"],
         "shard-deleted"
     );
 }
@@ -35,9 +36,9 @@ async fn a_lost_response_is_settled_by_the_receipt() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_attempt_does_not_write_again() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, [producer, shard]) = (client(&cluster).await, ["p", "s"].map(name));
-    let relay = Relay::start(cluster.rw.address(), Fault::Hold(is_write)).await;
-    let delayed = connect(options(&relay.address)).await;
+    let (client, [producer, shard]) = (cluster.unrecorded_client().await, ["p", "s"].map(name));
+    let relay = FaultyRelay::start(cluster.rw.address(), Fault::Hold(is_write)).await;
+    let delayed = connect(options_at(relay.address())).await;
     let overtake = async {
         relay.held().await;
         // It takes the seqno that the delayed attempt expects, with the same bytes.
@@ -49,13 +50,13 @@ async fn a_delayed_attempt_does_not_write_again() {
     let (first, second) = tokio::join!(delayed.append_once(&producer, 0, &shard, "same".into()), overtake);
     let results = [first.unwrap(), second].map(|appended| (appended.seqno.get(), appended.repeated));
     assert_eq!(results, [(1, true), (1, false)]);
-    assert_eq!(contents(&client, "s").await.len(), 2);
+    assert_eq!(scan_data(&client, "s").await.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_repetitions_agree_and_receipts_stay_bounded() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [p, q, shard]) = (client(&cluster).await, ["p", "q", "s"].map(name));
+    let (client, [p, q, shard]) = (cluster.unrecorded_client().await, ["p", "q", "s"].map(name));
     let count = RECEIPTS_KEPT + 5;
     let produce = async |producer| {
         let mut seqnos = Vec::new();
@@ -80,7 +81,7 @@ async fn racing_repetitions_agree_and_receipts_stay_bounded() {
     seqnos.extend(others);
     seqnos.sort();
     assert_eq!(seqnos, Vec::from_iter((0..2 * count).map(seqno)));
-    assert_eq!(contents(&client, "p").await.len() as u64, RECEIPTS_KEPT);
+    assert_eq!(scan_data(&client, "p").await.len() as u64, RECEIPTS_KEPT);
 
     for (producer, sequence, shard, data, cause) in [
         (&p, count, &shard, "other", "was used for another entry"),
@@ -93,17 +94,17 @@ async fn racing_repetitions_agree_and_receipts_stay_bounded() {
         let error = client.append_once(producer, sequence, shard, data.into()).await.unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
     }
-    assert_eq!(contents(&client, "s").await.len() as u64, 2 * count);
+    assert_eq!(scan_data(&client, "s").await.len() as u64, 2 * count);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repetition_waits_for_its_commit_mode() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let (client, [producer, shard]) = (client(&cluster).await, ["p", "s"].map(name));
+    let (client, [producer, shard]) = (cluster.unrecorded_client().await, ["p", "s"].map(name));
     let append = async |client: Client| client.append_once(&producer, 0, &shard, "x".into()).await;
     append(client.clone()).await.unwrap();
     let deadline = Duration::from_millis(500);
-    let impatient = connect(Options { deadline, ..options(cluster.rw.address()) }).await;
+    let impatient = connect(Options { deadline, ..cluster.rw.options() }).await;
     append(impatient.with_commit(CommitMode::Received(1))).await.expect_err("there is no RO");
     cluster.add_ro("tcp").await;
     for mode in [CommitMode::Received(1), CommitMode::Flushed(1), CommitMode::Applied(1)] {
@@ -116,11 +117,11 @@ async fn a_plain_append_names_the_command_that_settles_it() {
     // From log format 4 on, the command resolves a lost response itself.
     let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
     let rw = cluster.rw.address();
-    cli(rw, "append s zero").await;
-    let relay = Relay::start(rw, Fault::LoseResponse(is_write)).await;
-    let (code, failure) = cli(&relay.address, "append s one").await;
+    cli_at(rw, "append s zero").json().await;
+    let relay = FaultyRelay::start(rw, Fault::LoseResponse(is_write)).await;
+    let (code, failure) = cli_at(relay.address(), "append s one").json().await;
     assert_eq!((code, &failure["error"]["seqno"]), (4, &json!(1)), "{failure}");
     let advised = failure["error"]["message"].as_str().unwrap().split('`').nth(1).unwrap();
-    assert_eq!(cli(rw, &format!("{advised} s one")).await.0, 3);
-    assert_eq!(contents(&client(&cluster).await, "s").await, ["zero", "one"]);
+    assert_eq!(cli_at(rw, &format!("{advised} s one")).json().await.0, 3);
+    assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, ["zero", "one"]);
 }

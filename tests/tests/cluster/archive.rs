@@ -10,9 +10,8 @@ mod restored_cluster;
 mod retention;
 mod s3;
 mod s3_faults;
-pub(crate) mod s3_proxy;
 mod source;
-pub(crate) mod support;
+mod support;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -25,8 +24,9 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
 use headwater_tests::promotion::{hand_over, promote};
-use headwater_tests::snapshot::{Snapshot, snapshot};
+use headwater_tests::snapshot::Snapshot;
 use serde_json::Value;
 
 const SHARDS: u64 = 7;
@@ -106,7 +106,7 @@ fn now_ms() -> u64 {
 
 /// Runs `headwater restore`, and returns its exit code and JSON output.
 async fn restore(args: &[&str]) -> (i32, Value) {
-    support::headwater(&[], &[&["restore"], args].concat()).await
+    cli(&[&["restore"], args].concat()).json().await
 }
 
 async fn restore_anywhere(archive: &Path, until: &[&str]) -> (i32, Value) {
@@ -123,12 +123,8 @@ async fn restored(dir: &Path, name: &str, until: &[&str]) -> (Node, Snapshot) {
     assert_eq!(code, 0, "{until:?}: {said}");
     let mut rw = Node::rw(dir, name);
     rw.start().await;
-    let state = snapshot(&rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let state = rw.state().await;
     (rw, state)
-}
-
-async fn archived(node: &Node, lsn: Lsn) {
-    node.until("it is in the archive", |status| status.positions.archived >= Some(lsn)).await;
 }
 
 async fn has_checkpoints(archive: &Path, count: usize) {
@@ -154,7 +150,7 @@ async fn a_restore_reproduces_earlier_states() {
     hand_over(&writer.client, "ro1").await;
     writer.write(300).await;
     let end = writer.end;
-    archived(&cluster.ros[1], end).await;
+    cluster.ros[1].until_archived(end).await;
     has_checkpoints(&archive, 2).await;
 
     let all: Vec<_> = writer.states.iter().enumerate().collect();
@@ -162,7 +158,8 @@ async fn a_restore_reproduces_earlier_states() {
         let (by_lsn, by_time) = (format!("lsn-{i}"), format!("time-{i}"));
         let (offset, offset_ms) =
             [("Z", 0), ("+05:30", 19_800_000), ("-01:00", -3_600_000), ("", 0)][i / 2 % 4];
-        let time = support::rfc3339(time_ms.saturating_add_signed(offset_ms)).replace('Z', offset);
+        let time =
+            crate::fixtures::archive::rfc3339(time_ms.saturating_add_signed(offset_ms)).replace('Z', offset);
         for (name, until) in [(&by_lsn, ["--lsn", &lsn.to_string()]), (&by_time, ["--time", &time])] {
             let (_rw, state) = restored(dir.path(), name, &until).await;
             assert!(state == *expected, "{until:?}");
@@ -217,7 +214,7 @@ async fn writes_lost_in_a_promotion_are_not_restored() {
     cluster.ros[0].kill();
     let lost = ShardName::new("lost").unwrap();
     let (_, lsn) = cluster.rw.client(PATIENCE).await.append(&lost, vec![1; 9000].into()).await.unwrap();
-    archived(&cluster.rw, lsn).await;
+    cluster.rw.until_archived(lsn).await;
     cluster.rw.pause();
     cluster.ros[0].start().await;
     cluster.history().waive("the promotion loses what only the RW before had");
@@ -227,7 +224,7 @@ async fn writes_lost_in_a_promotion_are_not_restored() {
     writer.write(100).await;
     assert!(!writer.state.contains_key(&lost));
     let end = cluster.ros[0].status().await.positions.visible.unwrap();
-    archived(&cluster.ros[0], end).await;
+    cluster.ros[0].until_archived(end).await;
     cluster.rw.resume();
     cluster.rw.attached().await;
     let (_rw, state) = restored(dir.path(), "to", &[]).await;
@@ -263,7 +260,7 @@ async fn ros_are_seeded_from_the_archive() {
         ro.start().await;
         ro.attached().await;
         ro.until("it has all", |status: &NodeStatus| status.positions.applied >= Some(writer.end)).await;
-        let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let theirs = ro.state().await;
         assert!(theirs == writer.state, "{name}");
         let log = ro.log();
         assert!(log.contains("fetching a checkpoint from the archive"), "{name}");
@@ -280,7 +277,7 @@ async fn archiving_resumes_after_an_outage() {
     let cluster = start(&archive, "64KiB", &[]).await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(100).await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     // A file in place of the directory makes writes fail, even for root.
     let aside = dir.path().join("aside");
     fs::rename(&archive, &aside).unwrap();
@@ -300,7 +297,7 @@ async fn archiving_resumes_after_an_outage() {
     fs::remove_file(&archive).unwrap();
     fs::rename(&aside, &archive).unwrap();
     writer.write(300).await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     let end = cluster.rw.status().await.positions.visible.unwrap();
     let whole = || async {
         let (_, list) = restore(&[archive.to_str().unwrap()]).await;
@@ -320,9 +317,9 @@ async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     let mut cluster = start(&archive, "8MiB", &[]).await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(100).await;
-    archived(&cluster.rw, writer.states[0].0).await;
+    cluster.rw.until_archived(writer.states[0].0).await;
     cluster.rw.kill();
-    let earlier = support::objects(&archive, ".log");
+    let earlier = archived_objects(&archive, ".log");
     // The 400 writes cause exactly one checkpoint. After a second, the RW would delete its own copy of the
     // log that is removed from the archive below.
     cluster.rw.set("archive-every", "1h").set("checkpoint-bytes", "380KiB");
@@ -334,14 +331,14 @@ async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     assert!(list["checkpoints"][0]["from"].as_u64() > Some(lsn.get()), "{list}");
     cluster.rw.kill();
     // As if the RW had crashed before it uploaded any log after its checkpoints.
-    support::delete(support::objects(&archive, ".log").iter().filter(|object| !earlier.contains(object)));
-    let (to, time) = (dir.path().join("early"), support::rfc3339(writer.states[1].1));
+    delete_files(archived_objects(&archive, ".log").iter().filter(|object| !earlier.contains(object)));
+    let (to, time) = (dir.path().join("early"), crate::fixtures::archive::rfc3339(writer.states[1].1));
     let (_, early) =
         restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap(), "--time", &time]).await;
     assert_eq!(early["is_cut_short"], true, "{early}");
     cluster.rw.set("archive-every", "50ms");
     cluster.rw.start().await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     let (_rw, state) = restored(dir.path(), "to", &["--lsn", &lsn.to_string()]).await;
     assert!(state == expected);
 }
@@ -398,7 +395,7 @@ async fn no_ro_is_seeded_with_writes_lost_in_a_promotion() {
     new.set("archive", archive.display());
     new.start().await;
     new.attached().await;
-    let ours = snapshot(&cluster.ros[0].connect().await, Consistency::Strong, PATIENCE).await.unwrap();
-    let theirs = snapshot(&new.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let ours = cluster.ros[0].state().await;
+    let theirs = new.state().await;
     assert!(ours == theirs);
 }

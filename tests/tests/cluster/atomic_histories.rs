@@ -10,15 +10,15 @@ use headwater_embedded::{Choice, Replica};
 use headwater_harness::application::{Applications, until_local};
 use headwater_harness::history::atomic::Counts;
 use headwater_harness::load::atomic::audit;
-use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, lease_reads};
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::STATE_ONLY;
 use headwater_tests::load::Load;
 use headwater_tests::promotion::promote;
 use headwater_tests::proxy::{Block, Mode, Proxy};
-use headwater_tests::snapshot::snapshot;
 
-use crate::embedded::{options, over};
-use crate::read_leases::add_holder;
+use crate::fixtures::embedded::over;
+use crate::fixtures::read_leases::add_holder;
 
 const PACE: Duration = Duration::from_millis(10);
 
@@ -74,7 +74,7 @@ async fn finish(cluster: &Cluster, load: Load) -> Counts {
     load.stop().await;
     for node in cluster.nodes() {
         audit(node).await.unwrap();
-        snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        node.state().await;
     }
     cluster.history().assert_linearizable();
     let counts = counts(cluster);
@@ -95,8 +95,7 @@ async fn commits_stay_atomic_through_crashes_checkpoints_and_rebuilds() {
         // Commits in flight get an unknown outcome.
         cluster.rw.pause();
         tokio::time::sleep(4 * PACE).await;
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
         cluster.ros[round % 2].start().await;
         cluster.all_attached().await;
     }
@@ -240,7 +239,7 @@ async fn commits_stay_atomic_while_most_entries_are_evicted() {
     }
     finish(&cluster, load).await;
     for node in cluster.nodes() {
-        assert!(crate::cold::history(node).await.read_bytes > 0, "{}", node.name());
+        assert!(node.history_status().await.read_bytes > 0, "{}", node.name());
     }
 }
 
@@ -252,7 +251,7 @@ async fn views_with_local_barriers_are_never_stale_through_a_restart_and_a_failo
         ("read-lease-duration", "2s"),
         ("lease", "2s"),
         ("embedded-read-leases", "on"),
-        crate::feed::STATE_ONLY,
+        STATE_ONLY,
     ];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
     let mut load = start_load(&cluster, 7).await;
@@ -260,7 +259,7 @@ async fn views_with_local_barriers_are_never_stale_through_a_restart_and_a_failo
     for (seed, transport) in [(1, Choice::Shm), (2, Choice::Tcp)] {
         let mut keep = over(transport);
         keep.read_lease = true;
-        let replica = Replica::open(options(&cluster.rw), keep).await.unwrap();
+        let replica = Replica::open(cluster.rw.options(), keep).await.unwrap();
         load.view_reader(&cluster.nodes().collect::<Vec<_>>(), seed, move |prefix| {
             replica.local_barrier(prefix)
         })

@@ -11,61 +11,20 @@ use std::time::Duration;
 use headwater_client::ClientError;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::Role;
-use headwater_protocol::{Consistency, Epoch, Error, Lsn, ShardName};
+use headwater_protocol::{Consistency, Epoch, Error, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, until_resumed};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::history::Client;
+use headwater_tests::internal::{ClusterExt, NodeExt, until_new_rw};
 use headwater_tests::promotion::hand_over;
 
-use crate::support::{assert_equal, load};
+use crate::fixtures::failover::append;
 
 /// For tests that wait until the leader lease expires.
 const SHORT_TTL: &str = "5s";
 
 async fn cluster(etcd: &Etcd, ttl: &str, commit: &str) -> Cluster {
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", ttl), ("commit", commit)];
-    let mut cluster = Cluster::start(&flags, &[]).await;
-    for transport in ["shm", "tcp"] {
-        add_ro(&mut cluster, transport, &flags).await;
-    }
-    cluster.all_persisted().await;
-    cluster
-}
-
-async fn add_ro(cluster: &mut Cluster, transport: &str, flags: &[(&'static str, &str)]) {
-    let name = format!("ro{}", cluster.ros.len());
-    let mut ro = cluster.ro(&name, cluster.rw.address(), transport);
-    for (flag, value) in flags {
-        ro.set(flag, value);
-    }
-    ro.start().await;
-    ro.attached().await;
-    cluster.ros.push(ro);
-}
-
-pub(crate) async fn append(client: &Client, data: &'static str) -> Lsn {
-    client.append(&ShardName::new("s").unwrap(), data.into()).await.unwrap().1
-}
-
-/// Waits until one node is the RW in an epoch after `epoch`, and the others follow it. Returns its name and epoch.
-pub(crate) async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
-    let look = || async {
-        let (mut rw, mut follow) = (None, Vec::new());
-        for node in nodes {
-            let connection = node.open(PATIENCE).await.ok()?;
-            let status = connection.status(PATIENCE).await.ok()?;
-            match status.role {
-                Role::Rw if status.epoch > epoch => rw = Some((status.name, status.epoch)),
-                Role::Rw => return None,
-                Role::Ro => {
-                    status.upstream.filter(|rw| rw.connected && rw.lease_ms > 0)?;
-                    follow.push(status.epoch);
-                }
-            }
-        }
-        rw.filter(|(_, epoch)| follow.iter().all(|follows| follows == epoch))
-    };
-    eventually("one node is the RW and all others follow it", look).await
+    Cluster::start_of_equals(&flags, &["shm", "tcp"]).await
 }
 
 /// E3, E4: a killed or paused RW is replaced, and rejoins as an RO. No acknowledged write is lost, and no
@@ -74,27 +33,27 @@ pub(crate) async fn settled(nodes: &[&Node], epoch: Epoch) -> (String, Epoch) {
 async fn a_failed_rw_is_replaced_and_rejoins_as_an_ro() {
     let etcd = Etcd::start().await;
     let mut cluster = cluster(&etcd, SHORT_TTL, "received 1").await;
-    let load = load(&cluster, 300).await;
+    let load = cluster.failover_load(300).await;
     load.writes(50).await;
     cluster.rw.kill();
     let ros: Vec<_> = cluster.ros.iter().collect();
-    let (first, epoch) = settled(&ros, Epoch::new(1)).await;
+    let (first, epoch) = until_new_rw(&ros, Epoch::new(1)).await;
     load.writes(50).await;
     cluster.rw.start().await;
     let all: Vec<_> = cluster.nodes().collect();
-    settled(&all, Epoch::new(1)).await;
+    until_new_rw(&all, Epoch::new(1)).await;
 
     let paused = cluster.ros.iter().find(|ro| ro.name() == first).unwrap();
     load.writes(50).await;
     paused.pause();
     let others: Vec<_> = cluster.nodes().filter(|node| node.name() != first).collect();
-    settled(&others, epoch).await;
+    until_new_rw(&others, epoch).await;
     load.writes(50).await;
     paused.resume();
-    settled(&all, epoch).await;
+    until_new_rw(&all, epoch).await;
     load.writes(50).await;
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// While etcd is down or paused, no failover happens, and the RW stops serving before its leader lease can
@@ -131,8 +90,8 @@ async fn service_resumes_after_etcd_is_killed_wiped_or_paused() {
         }
         until_resumed(async || client.append(&shard, "more".into()).await).await;
         let all: Vec<_> = cluster.nodes().collect();
-        settled(&all, Epoch::NONE).await;
-        assert_equal(&cluster).await;
+        until_new_rw(&all, Epoch::NONE).await;
+        cluster.assert_equal().await;
     }
 }
 
@@ -148,8 +107,7 @@ async fn a_single_node_becomes_the_rw_again_after_a_crash() {
         if writes {
             append(&cluster.client().await, "one").await;
         }
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
         cluster.rw.until("it reigns again", |status| status.role == Role::Rw).await;
         append(&cluster.client().await, "more").await;
     }
@@ -172,7 +130,7 @@ async fn bootstrap_is_refused_if_the_cluster_exists_in_etcd() {
         ro.start().await;
     }
     let ros: Vec<_> = cluster.ros.iter().collect();
-    settled(&ros, Epoch::new(1)).await;
+    until_new_rw(&ros, Epoch::new(1)).await;
 }
 
 /// A cluster adopts etcd node by node, ROs first. An RW that holds no leader lease cannot be fenced through
@@ -182,7 +140,7 @@ async fn an_rw_that_does_not_use_etcd_is_not_replaced() {
     let etcd = Etcd::start().await;
     let mut cluster = Cluster::start(&[("lease", "2s")], &[]).await;
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", SHORT_TTL)];
-    add_ro(&mut cluster, "shm", &flags).await;
+    cluster.add_ro_with("shm", &flags).await;
     cluster.ros[0].logged("etcd does not know").await;
     let status = cluster.rw.status().await;
     assert_eq!((status.role, status.epoch), (Role::Rw, Epoch::new(1)));
@@ -194,8 +152,8 @@ async fn an_rw_that_does_not_use_etcd_is_not_replaced() {
     }
     cluster.rw.start().await;
     let all: Vec<_> = cluster.nodes().collect();
-    settled(&all, Epoch::new(1)).await;
-    assert_equal(&cluster).await;
+    until_new_rw(&all, Epoch::new(1)).await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -203,18 +161,18 @@ async fn a_switchover_transfers_the_leader_lease() {
     let etcd = Etcd::start().await;
     // The TTL is so long that the lease cannot expire, even on a busy machine. So the RW must release it.
     let cluster = cluster(&etcd, "60s", "local").await;
-    let load = load(&cluster, 300).await;
+    let load = cluster.failover_load(300).await;
     let mut epoch = Epoch::new(1);
     for to in ["ro1", "rw"] {
         load.writes(50).await;
         assert_eq!(hand_over(&cluster.client().await, to).await.name, to);
         let all: Vec<_> = cluster.nodes().collect();
-        let (rw, new_epoch) = settled(&all, epoch).await;
+        let (rw, new_epoch) = until_new_rw(&all, epoch).await;
         assert_eq!(rw, to);
         epoch = new_epoch;
     }
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// The surviving nodes know from their member lists, not from etcd, which member is missing. That includes
@@ -227,7 +185,7 @@ async fn failover_waits_for_an_ro_that_may_hold_the_only_copy_of_a_write() {
     append(&client, "one").await;
     cluster.ros[0].kill();
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", SHORT_TTL), ("commit", "received 1")];
-    add_ro(&mut cluster, "shm", &flags).await;
+    cluster.add_ro_with("shm", &flags).await;
     cluster.rw.until("it counts", |status| status.replicas.iter().all(|ro| ro.uncounted.is_empty())).await;
     cluster.ros[1].pause();
     let two = append(&client, "two").await;
@@ -248,7 +206,7 @@ async fn failover_waits_for_an_ro_that_may_hold_the_only_copy_of_a_write() {
 
     cluster.ros[2].start().await;
     let ros: Vec<_> = cluster.ros.iter().collect();
-    settled(&ros, Epoch::new(1)).await;
+    until_new_rw(&ros, Epoch::new(1)).await;
     assert_eq!(client.head(&shard, Consistency::Strong).await.unwrap().entry.unwrap().data, "two");
 }
 
@@ -259,7 +217,7 @@ async fn a_node_that_cannot_reach_its_advertised_address_is_elected() {
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "2s")];
     let mut cluster = Cluster::start(&flags, &[]).await;
     let advertised = format!("127.0.0.1:{}", free_port());
-    add_ro(&mut cluster, "tcp", &[&flags[..], &[("advertise", &advertised)]].concat()).await;
+    cluster.add_ro_with("tcp", &[&flags[..], &[("advertise", &advertised)]].concat()).await;
     cluster.rw.kill();
     cluster.ros[0].until("it reigns", |status| status.role == Role::Rw).await;
 }
@@ -278,7 +236,7 @@ async fn an_election_skips_an_epoch_that_only_etcd_knows() {
     keys.put(key, last.to_string(), None).await.unwrap();
     cluster.rw.terminate();
     cluster.rw.exited().await;
-    let (_, epoch) = settled(&Vec::from_iter(&cluster.ros), Epoch::new(1)).await;
+    let (_, epoch) = until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::new(1)).await;
     assert!(epoch >= unseen.next_term(), "{epoch}");
 }
 
@@ -352,7 +310,7 @@ async fn f11_restarted_ros_wait_for_the_rw_but_not_forever() {
         if rw_returns {
             cluster.rw.start().await;
         }
-        settled(&Vec::from_iter(cluster.nodes().skip(usize::from(!rw_returns))), Epoch::new(1)).await;
+        until_new_rw(&Vec::from_iter(cluster.nodes().skip(usize::from(!rw_returns))), Epoch::new(1)).await;
         assert_eq!(logged(&cluster, "may lack acknowledged writes"), !rw_returns);
     }
 }

@@ -10,20 +10,18 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, report_skipped};
+use headwater_tests::internal::{NodeExt, Relay, append_after, shard};
 use headwater_tests::proxy::Mode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-
-use crate::support::shard;
 
 /// Asserts that the RW commits a write, and that every RO serves it.
 async fn assert_works(cluster: &Cluster) {
     let rw = cluster.rw.connect().await;
     let s = shard("works");
     let head = rw.head(&s, Consistency::Strong, PATIENCE).await.unwrap().entry.map(|entry| entry.seqno);
-    let written = rw.compare_and_set(&s, head, Bytes::from("x"), PATIENCE).await.unwrap();
-    let Cas::Committed(seqno, _) = written else { panic!("{written:?}") };
+    let (seqno, _) = append_after(&rw, &s, head, "x").await;
     for ro in &cluster.ros {
         let seen = ro.connect().await.head(&s, Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(seen.entry.unwrap().seqno, seqno);
@@ -278,25 +276,15 @@ async fn ten_thousand_connections_are_served_at_once() {
 /// Starts an RO of `rw` that must exit with an error, and returns its log.
 async fn failing_ro_log(cluster: &Cluster, name: &str, rw: &str, flags: &[(&'static str, &str)]) -> String {
     let mut ro = cluster.ro(name, rw, "auto");
-    for (flag, value) in flags {
-        ro.set(flag, value);
-    }
-    ro.spawn();
+    ro.set_flags(flags).spawn();
     let status = ro.exited().await;
     assert_eq!(status.code(), Some(1), "{}", ro.log());
     ro.log()
 }
 
 /// A server of another protocol, which sends `greeting` and closes the connection.
-async fn foreign_server(greeting: &'static [u8]) -> (String, tokio::task::JoinHandle<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let listening = tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let _ = stream.write_all(greeting).await;
-        }
-    });
-    (address, listening)
+async fn foreign_server(greeting: &'static [u8]) -> Relay {
+    Relay::serve(move |mut stream| async move { stream.write_all(greeting).await }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -318,18 +306,20 @@ async fn an_ro_with_a_wrong_upstream_reports_the_cause_and_exits() {
     assert!(said.contains("it belongs to cluster headwater, not south"), "{said}");
 
     // A server that sends a banner first, as many do.
-    let (address, listening) = foreign_server(b"SSH-2.0-OpenSSH_9.6\r\n").await;
-    let said = failing_ro_log(&cluster, "of-ssh", &address, &[]).await;
+    let server = foreign_server(b"SSH-2.0-OpenSSH_9.6\r\n").await;
+    let address = server.address();
+    let said = failing_ro_log(&cluster, "of-ssh", address, &[]).await;
     assert!(said.contains(&format!("{address} is not a Headwater node")), "{said}");
-    listening.abort();
+    drop(server);
     // A server that closes at once. So does an RW that is shutting down or has too many connections, so the
     // RO retries.
-    let (address, listening) = foreign_server(b"").await;
-    let mut ro = cluster.ro("of-nothing", &address, "auto");
+    let server = foreign_server(b"").await;
+    let address = server.address();
+    let mut ro = cluster.ro("of-nothing", address, "auto");
     ro.start().await;
     ro.logged(&format!("{address}: connection closed during the handshake; is that a Headwater node?")).await;
     assert!(ro.is_running());
-    listening.abort();
+    drop(server);
     assert_works(&cluster).await;
     cluster.rw.until("only its own RO is attached", |status| status.replicas.len() == 1).await;
 }

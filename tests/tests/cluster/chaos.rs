@@ -1,10 +1,10 @@
 //! `headwater chaos`: the clients' history stays linearizable under faults, and writes resume.
 
 use std::fs::File;
-use std::process::Command;
 
 use headwater_harness::accidents::Accident;
-use headwater_tests::cluster::{program, report_skipped};
+use headwater_tests::cluster::report_skipped;
+use headwater_tests::internal::cli;
 use serde_json::Value;
 
 /// Waits until no other test process runs chaos. Each run keeps a core busy, and its leases last 200 ms, so concurrent
@@ -36,11 +36,9 @@ fn run_chaos(args: &[&str]) -> Value {
 /// Runs it, asserts that it did some work and found no violation, and returns its report.
 fn run_briefly(args: &[&str]) -> Value {
     let _exclusive = exclusive();
-    let mut chaos = Command::new(program("headwater"));
-    let output = chaos.args(["chaos", "--seed", "8", "--json"]).args(args).output().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let report: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
-    assert_eq!(output.status.code(), Some(0), "{report:#}");
+    let output = cli("chaos --seed 8 --json").args(args).run_blocking();
+    let report = output.json();
+    assert_eq!(output.code, 0, "{report:#}");
     for wrong in ["lost_writes", "stale_strong_reads", "diverged", "other_violations"] {
         assert_eq!(report[wrong], 0, "{wrong}: {report:#}");
     }
@@ -126,10 +124,8 @@ fn chaos_names_missing_prerequisites() {
         (&["--only", "dead-rw"], 2, "--only dead-rw: needs --etcd on"),
         (&["--only", "slow-ro-disk"], 2, "strace is not in PATH"),
     ] {
-        let mut chaos = Command::new(program("headwater"));
-        let output = chaos.arg("chaos").args(args).env("PATH", "/nonexistent").output().unwrap();
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(exit), "{error}");
+        let chaos = cli("chaos").args(args).variables(&[("PATH", "/nonexistent")]);
+        let error = chaos.run_blocking().expect_code(exit).stderr;
         assert!(error.contains(cause), "{error}");
     }
 }
@@ -137,18 +133,13 @@ fn chaos_names_missing_prerequisites() {
 #[test]
 fn chaos_rejects_invalid_rounds_and_paces() {
     for args in [&["--rounds", "0"][..], &["--rounds", "1", "--seconds", "1"], &["--pace-ms", "0"]] {
-        let output = Command::new(program("headwater")).arg("chaos").args(args).output().unwrap();
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{error}");
+        let error = cli("chaos").args(args).run_blocking().expect_code(2).stderr;
         assert!(error.contains(args[0]), "{error}");
     }
 }
 
 #[test]
 fn chaos_rejects_an_invalid_read_lease_value() {
-    let output =
-        Command::new(program("headwater")).args(["chaos", "--read-lease", "maybe"]).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{error}");
+    let error = cli("chaos --read-lease maybe").run_blocking().expect_code(2).stderr;
     assert!(error.contains("--read-lease") && error.contains("on or off"), "{error}");
 }

@@ -1,50 +1,31 @@
 //! `headwater check-rdma` between two processes. `scripts/test-rdma` runs it over verbs between two hosts.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
-use std::process::{Child, ChildStderr, Command, Stdio};
 
-use headwater_tests::cluster::program;
+use headwater_tests::internal::{Cli, Process, cli};
 use serde_json::Value;
 
-fn command(args: &str) -> Command {
-    let mut command = Command::new(program("headwater"));
-    command.arg("check-rdma").args(args.split_whitespace()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
+fn command(args: &str) -> Cli {
+    cli("check-rdma").args(args)
 }
 
 struct Listener {
-    process: Child,
-    stderr: BufReader<ChildStderr>,
+    process: Process,
     address: String,
 }
 
 impl Listener {
     fn start(args: &str) -> Listener {
-        let mut process = command(&format!("--listen 127.0.0.1:0 --json {args}")).spawn().unwrap();
-        let stderr = BufReader::new(process.stderr.take().unwrap());
-        let mut listener = Listener { process, stderr, address: String::new() };
-        listener.address = listener.note().strip_prefix("headwater: listening on ").unwrap().trim().into();
-        listener
-    }
-
-    fn note(&mut self) -> String {
-        let mut line = String::new();
-        self.stderr.read_line(&mut line).unwrap();
-        line
+        let mut process = command("--listen 127.0.0.1:0 --json").args(args).spawn();
+        let address = process.stderr_line().strip_prefix("headwater: listening on ").unwrap().trim().into();
+        Listener { process, address }
     }
 
     /// Its exit code and its report.
-    fn finish(mut self) -> (i32, Value) {
-        let report = serde_json::from_reader(self.process.stdout.take().unwrap()).unwrap();
-        (self.process.wait().unwrap().code().unwrap(), report)
-    }
-}
-
-impl Drop for Listener {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+    fn finish(self) -> (i32, Value) {
+        let output = self.process.finish();
+        (output.code, output.json())
     }
 }
 
@@ -56,13 +37,13 @@ fn all_checks_pass_over_tcp_after_other_connections_were_rejected() {
     {
         let mut stream = TcpStream::connect(&listener.address).unwrap();
         stream.write_all(sent.as_bytes()).unwrap();
-        let note = listener.note();
+        let note = listener.process.stderr_line();
         assert!(note.contains("rejected a connection") && note.contains(expected), "{note}");
     }
 
-    let client = command(&format!("{} --transport tcp --duration 10ms", listener.address)).output().unwrap();
-    let text = String::from_utf8(client.stdout).unwrap();
-    assert!(client.status.success() && text.ends_with("\n24 passed, 0 failed\n"), "{text}");
+    let client = command(&format!("{} --transport tcp --duration 10ms", listener.address)).run_blocking();
+    let text = client.stdout;
+    assert!(client.code == 0 && text.ends_with("\n24 passed, 0 failed\n"), "{text}");
 
     let address = listener.address.clone();
     let (code, report) = listener.finish();
@@ -84,9 +65,9 @@ fn all_checks_pass_over_tcp_after_other_connections_were_rejected() {
 #[test]
 fn a_missing_device_fails_on_both_hosts_without_a_fallback() {
     let listener = Listener::start("--rdma absent0");
-    let client = command(&format!("{} --rdma absent0", listener.address)).output().unwrap();
-    let text = String::from_utf8(client.stdout).unwrap();
-    assert_eq!(client.status.code(), Some(1), "{text}");
+    let client = command(&format!("{} --rdma absent0", listener.address)).run_blocking();
+    let text = client.stdout;
+    assert_eq!(client.code, 1, "{text}");
     assert!(text.contains("FAIL  device") && text.contains("hint: run `headwater doctor`"), "{text}");
     assert!(text.ends_with("\n0 passed, 2 failed\n"), "{text}");
     let (code, report) = listener.finish();
@@ -96,11 +77,10 @@ fn a_missing_device_fails_on_both_hosts_without_a_fallback() {
 #[test]
 fn a_killed_client_fails_the_listener() {
     let listener = Listener::start("");
-    let mut client = command(&format!("{} --transport tcp --duration 1m", listener.address)).spawn().unwrap();
+    let mut client = command(&format!("{} --transport tcp --duration 1m", listener.address)).spawn();
     // The first line follows the handshake.
-    client.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    client.kill().unwrap();
-    client.wait().unwrap();
+    client.wait_for_output();
+    client.kill();
     let (code, report) = listener.finish();
     assert_eq!(code, 1, "{report}");
     assert_eq!(report["checks"][0]["check"], "control connection", "{report}");
@@ -114,16 +94,16 @@ fn waiting_for_the_other_host_is_bounded() {
         ("--listen 127.0.0.1:0".to_owned(), "no client connected within 300ms"),
         (closed.local_addr().unwrap().to_string(), "Connection refused"),
     ] {
-        let output = command(&format!("{args} --wait 300ms")).output().unwrap();
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.code() == Some(1) && error.contains(expected), "{error}");
+        let output = command(&format!("{args} --wait 300ms")).run_blocking();
+        let error = output.stderr;
+        assert!(output.code == 1 && error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn the_listener_rejects_the_clients_options() {
     for option in ["127.0.0.1", "--transport tcp", "--duration 1s", "--rdma-tos 106"] {
-        let output = command(&format!("--listen 127.0.0.1:0 --wait 1ms {option}")).output().unwrap();
-        assert_eq!(output.status.code(), Some(2), "{option}");
+        let output = command(&format!("--listen 127.0.0.1:0 --wait 1ms {option}")).run_blocking();
+        assert_eq!(output.code, 2, "{option}");
     }
 }

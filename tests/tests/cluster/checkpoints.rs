@@ -1,41 +1,27 @@
 //! Checkpoints of the RW and ROs under load: obsolete files are deleted, and nodes recover from what remains.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
+use headwater_tests::internal::{ClusterExt, NodeExt, start_lsn};
 use headwater_tests::load::Load;
 use headwater_tests::promotion::hand_over;
 use headwater_tests::proxy::Mode;
-
-use crate::support::assert_equal;
 
 const SOON: Duration = Duration::from_millis(300);
 
 /// Settings for frequent checkpoints.
 const OFTEN: [(&str, &str); 2] = [("checkpoint-bytes", "300KiB"), ("log-keep-bytes", "128KiB")];
 
-fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
-    // The directory may not exist yet.
-    let files = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|e| e == extension)).collect();
-    files.sort();
-    files
-}
-
-/// The LSN in a file's name.
-fn lsn(path: &Path) -> u64 {
-    path.file_stem().unwrap().to_str().unwrap().parse().unwrap()
-}
-
 /// Waits until the node's first segment starts after `lsn_at_least`.
 async fn until_log_starts_after(node: &Node, lsn_at_least: u64) {
     let look = || {
-        let first = files(&node.data_dir(), "wal").first().map(|path| lsn(path));
+        let first = node.files("wal").first().map(|path| start_lsn(path));
         std::future::ready(first.filter(|first| *first > lsn_at_least))
     };
     eventually("the log's beginning is given back", look).await;
@@ -45,11 +31,11 @@ async fn until_log_starts_after(node: &Node, lsn_at_least: u64) {
 /// before the older one.
 async fn until_obsolete_files_are_deleted(node: &Node) {
     let look = || {
-        let checkpoints = files(&node.data_dir(), "checkpoint");
-        let second_segment = files(&node.data_dir(), "wal").get(1).map(|path| lsn(path));
+        let checkpoints = node.files("checkpoint");
+        let second_segment = node.files("wal").get(1).map(|path| start_lsn(path));
         let is_all = checkpoints.len() <= 2
             && checkpoints.first().is_some_and(|older| {
-                second_segment.is_none_or(|second| second > lsn(older).saturating_sub(128 << 10))
+                second_segment.is_none_or(|second| second > start_lsn(older).saturating_sub(128 << 10))
             });
         std::future::ready(is_all.then_some(()))
     };
@@ -57,24 +43,14 @@ async fn until_obsolete_files_are_deleted(node: &Node) {
 }
 
 fn corrupt_newest_checkpoint(node: &Node) -> PathBuf {
-    let newest = files(&node.data_dir(), "checkpoint").pop().unwrap();
+    let newest = node.files("checkpoint").pop().unwrap();
     let file = File::options().write(true).open(&newest).unwrap();
     file.write_all_at(&[0xa5; 8], newest.metadata().unwrap().len() / 2).unwrap();
     newest
 }
 
 async fn start(transports: &[&str]) -> (Cluster, Load) {
-    let mut cluster = Cluster::start(&OFTEN, &[]).await;
-    for transport in transports {
-        let name = format!("ro{}", cluster.ros.len());
-        let mut ro = cluster.ro(&name, cluster.rw.address(), transport);
-        for (flag, value) in OFTEN {
-            ro.set(flag, value);
-        }
-        ro.start().await;
-        ro.attached().await;
-        cluster.ros.push(ro);
-    }
+    let cluster = Cluster::start_of_equals(&OFTEN, transports).await;
     let mut load = cluster.load(3);
     for _ in 0..3 {
         load.writer(&cluster.rw, 2000).await;
@@ -91,7 +67,7 @@ async fn start(transports: &[&str]) -> (Cluster, Load) {
 async fn nodes_start_from_their_checkpoints_with_nothing_missing() {
     let (mut cluster, load) = start(&["shm", "tcp"]).await;
     for round in 1..=3 {
-        let before = lsn(&files(&cluster.rw.data_dir(), "wal")[0]);
+        let before = start_lsn(&cluster.rw.files("wal")[0]);
         until_log_starts_after(&cluster.rw, before).await;
         until_log_starts_after(&cluster.ros[0], 0).await;
         cluster.rw.kill();
@@ -102,7 +78,7 @@ async fn nodes_start_from_their_checkpoints_with_nothing_missing() {
         load.writes(30).await;
     }
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
     for node in cluster.nodes() {
         until_obsolete_files_are_deleted(node).await;
     }
@@ -117,7 +93,7 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
         load.writes(30).await;
         let late = &mut cluster.ros[1];
         late.kill();
-        let behind = lsn(files(&late.data_dir(), "wal").last().unwrap()) + (64 << 10);
+        let behind = start_lsn(late.files("wal").last().unwrap()) + (64 << 10);
         until_log_starts_after(&cluster.rw, behind).await;
         let late = &mut cluster.ros[1];
         if let Some(data_dir) = data_dir {
@@ -134,7 +110,7 @@ async fn an_ro_that_needs_deleted_segments_is_rebuilt() {
         cluster.ros[2].attached().await;
         load.writes(30).await;
         load.stop().await.assert_linearizable();
-        assert_equal(&cluster).await;
+        cluster.assert_equal().await;
         // A rebuilt RO can become the RW.
         if data_dir.is_none() {
             let client = cluster.ros[1].client(PATIENCE).await;
@@ -169,7 +145,7 @@ async fn the_checkpoint_that_an_rw_started_from_can_seed_ros() {
     second.start().await;
     second.attached().await;
     cluster.ros = vec![first, second];
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// The RO resumes the transfer at the offset that it had reached, and rejects strong reads meanwhile.
@@ -186,8 +162,8 @@ async fn an_interrupted_checkpoint_transfer_resumes() {
     // A newer checkpoint would restart the transfer. One is due when the log has grown by the size of the
     // newest.
     let no_more_is_due = || {
-        let newest = files(&cluster.rw.data_dir(), "checkpoint").pop()?;
-        let grown = lsn_of_last?.get().saturating_sub(lsn(&newest));
+        let newest = cluster.rw.files("checkpoint").pop()?;
+        let grown = lsn_of_last?.get().saturating_sub(start_lsn(&newest));
         (grown < newest.metadata().ok()?.len()).then_some(())
     };
     eventually("the last checkpoint is there", || std::future::ready(no_more_is_due())).await;
@@ -195,7 +171,7 @@ async fn an_interrupted_checkpoint_transfer_resumes() {
     proxy.set(Mode::HeldAfter(4 << 20));
     let mut ro = cluster.ro("ro0", proxy.address(), "tcp");
     ro.spawn();
-    let partial = || files(&ro.data_dir(), "partial").first().map(|path| path.metadata().unwrap().len());
+    let partial = || ro.files("partial").first().map(|path| path.metadata().unwrap().len());
     eventually("some of it is there", || std::future::ready(partial().filter(|bytes| *bytes > 1 << 20)))
         .await;
     proxy.set(Mode::Cut);
@@ -210,14 +186,14 @@ async fn an_interrupted_checkpoint_transfer_resumes() {
     let caught_up = |status: &NodeStatus| status.positions.applied >= lsn_of_last;
     ro.until("it has everything", caught_up).await;
     cluster.ros.push(ro);
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// The node recovers the same state from the previous checkpoint and the log after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_checkpoint_is_skipped() {
     let (mut cluster, load) = start(&["shm"]).await;
-    let two = || std::future::ready((files(&cluster.rw.data_dir(), "checkpoint").len() == 2).then_some(()));
+    let two = || std::future::ready((cluster.rw.files("checkpoint").len() == 2).then_some(()));
     eventually("there are two checkpoints", two).await;
     load.writes(10).await;
     load.stop().await.assert_linearizable();
@@ -226,7 +202,7 @@ async fn a_corrupt_checkpoint_is_skipped() {
     cluster.rw.start().await;
     cluster.rw.logged("corrupt checkpoint quarantined").await;
     cluster.all_attached().await;
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// Otherwise a new RO would fetch and reject the same checkpoint for as long as the RW runs.
@@ -241,6 +217,6 @@ async fn a_running_rw_quarantines_a_corrupt_checkpoint_and_offers_the_previous_o
     let newest = corrupt_newest_checkpoint(&cluster.rw);
     cluster.add_ro("tcp").await;
     cluster.ros[0].logged("rebuilt from a checkpoint").await;
-    assert_eq!(files(&cluster.rw.data_dir(), "damaged"), [newest.with_extension("damaged")]);
-    assert_equal(&cluster).await;
+    assert_eq!(cluster.rw.files("damaged"), [newest.with_extension("damaged")]);
+    cluster.assert_equal().await;
 }

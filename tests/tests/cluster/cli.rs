@@ -6,10 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::try_join_all;
-use headwater_embedded::{Choice, Options, Replica, ReplicaOptions};
 use headwater_protocol::ShardName;
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::internal::{ClusterExt, NodeExt, cli};
 use serde_json::Value;
+
+use crate::fixtures::embedded::embed;
 
 /// The contents of each log's files, by file number.
 type Logs = BTreeMap<String, BTreeMap<u64, Vec<u8>>>;
@@ -36,13 +38,9 @@ fn has_gap(log: &BTreeMap<u64, Vec<u8>>) -> bool {
 
 /// Runs the command, and returns its exit code and JSON output.
 async fn headwater(cluster: &Cluster, args: &[&str]) -> (i32, Value) {
-    let nodes: Vec<_> = cluster.nodes().map(|node| node.address().to_owned()).collect();
-    let mut command = std::process::Command::new(program("headwater"));
-    command.args(["--json", "--nodes", &nodes.join(",")]).args(args);
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let json = serde_json::from_str(text.lines().next().unwrap_or("null"));
-    (output.status.code().unwrap(), json.unwrap_or_else(|e| panic!("{args:?}: {e}: {text}")))
+    let output = cli(args).nodes(&cluster.addresses()).with_json().run().await;
+    let json = serde_json::from_str(output.stdout.lines().next().unwrap_or("null"));
+    (output.code, json.unwrap_or_else(|error| panic!("{args:?}: {error}: {output:?}")))
 }
 
 /// Entries as large as real commits.
@@ -112,8 +110,7 @@ async fn exit_codes_reflect_the_outcome() {
     assert_eq!((code, &appended["seqno"]), (0, &1.into()));
     // A committed write exits with 0 even if printing the result fails. Otherwise a script would retry and
     // write twice.
-    let mut unheard = std::process::Command::new(program("headwater"));
-    unheard.args(["--nodes", cluster.rw.address(), "append", "s", "d"]);
+    let mut unheard = cli("append s d").nodes(cluster.rw.address()).into_command();
     unheard.stdout(std::fs::File::options().write(true).open("/dev/full").unwrap());
     let status = tokio::task::spawn_blocking(move || unheard.status().unwrap()).await.unwrap();
     assert!(status.success(), "{status}");
@@ -259,14 +256,6 @@ async fn a_forced_promotion_needs_no_quorum() {
     assert_eq!((code, &report["name"], &report["fenced"]), (0, &"ro0".into(), &false.into()), "{report}");
 }
 
-/// Opens an embedded replica over tcp, which takes a read lease if the RW allows it.
-pub(crate) async fn embed(node: &Node, name: &str) -> Replica {
-    let options = Options { nodes: vec![node.address().into()], deadline: PATIENCE, ..Options::default() };
-    let mut replica = ReplicaOptions::default();
-    (replica.name, replica.transport, replica.read_lease) = (name.into(), Choice::Tcp, true);
-    Replica::open(options, replica).await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn status_does_not_take_an_embedded_lease_holder_for_a_node() {
     let flags = [
@@ -276,12 +265,7 @@ async fn status_does_not_take_an_embedded_lease_holder_for_a_node() {
         ("lease", "10s"),
     ];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let text = |command: &str| {
-        let mut cli = std::process::Command::new(program("headwater"));
-        cli.args(["--nodes", cluster.rw.address(), "--deadline", "60s", command])
-            .current_dir(cluster.dir.path());
-        String::from_utf8(cli.output().unwrap().stdout).unwrap()
-    };
+    let text = |command: &str| cluster.rw.cli(command).dir(&cluster.dir).run_blocking().stdout;
     // It has the RO's name.
     let replica = embed(&cluster.rw, "ro0").await;
     let report = eventually("both hold a lease, and there is no problem", async || {

@@ -1,36 +1,25 @@
 //! A client stays with one cluster, and a watch with one history.
 
-use std::io::{BufRead, BufReader};
 use std::ops::Range;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use headwater_client::{Client, ClientError, Connection, Identity, Options, Promotion, ReadFrom, Watch};
 use headwater_protocol::{Consistency, Entry, ErrorKind, Lsn, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, program};
-use serde_json::Value;
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
+use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
-
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
 
 fn entry(number: u64) -> Entry {
     Entry { seqno: Seqno::new(number).unwrap(), data: format!("entry {number}").into() }
 }
 
-fn options<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Options {
-    let nodes = nodes.into_iter().map(|node| node.address().to_owned()).collect();
-    Options { nodes, deadline: PATIENCE, ..Options::default() }
-}
-
 /// Appends these entries on the RW; returns the last one's LSN.
 async fn write(rw: &Node, numbers: Range<u64>) -> Lsn {
-    let client = connect(Options { read_from: ReadFrom::Rw, ..options([rw]) }).await;
+    let client = connect(Options { read_from: ReadFrom::Rw, ..rw.options() }).await;
     for Entry { seqno, data } in numbers.map(entry) {
-        assert_eq!(client.append(&shard(), data).await.unwrap().0, seqno);
+        assert_eq!(client.append(&shard("s"), data).await.unwrap().0, seqno);
     }
     client.position()
 }
@@ -42,8 +31,8 @@ async fn next(watch: &mut Watch) -> Result<Entry, ClientError> {
 /// A watch that has delivered entry 0, which an RO has on its disk.
 async fn started_watch(cluster: &Cluster, read_from: ReadFrom) -> (Client, Watch) {
     cluster.rw.on_an_ros_disk(write(&cluster.rw, 0..1).await).await;
-    let client = connect(Options { read_from, ..options(cluster.nodes()) }).await;
-    let mut watch = client.watch(&shard(), Seqno::ZERO).await.unwrap();
+    let client = connect(Options { read_from, ..cluster.options() }).await;
+    let mut watch = client.watch(&shard("s"), Seqno::ZERO).await.unwrap();
     assert_eq!(next(&mut watch).await, Ok(entry(0)));
     (client, watch)
 }
@@ -55,12 +44,12 @@ fn is_other_cluster(error: &ClientError) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_does_not_reconnect_to_another_cluster() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let client = connect(Options { deadline: Duration::from_secs(5), ..options([&cluster.rw]) }).await;
+    let client = connect(Options { deadline: Duration::from_secs(5), ..cluster.rw.options() }).await;
     cluster.rw.kill();
     std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
     cluster.rw.start().await;
     write(&cluster.rw, 0..1).await;
-    let shard = shard();
+    let shard = shard("s");
     let (write, read, watch) = tokio::join!(
         client.compare_and_set(&shard, Some(Seqno::ZERO), "x".into()),
         client.head(&shard, Consistency::Strong),
@@ -81,11 +70,13 @@ async fn a_stray_cluster_at_a_members_address_does_not_win_by_being_named_first(
     let mut stray = Node::rw(cluster.dir.path(), "stray");
     stray.listen_at(cluster.ros[0].address());
     stray.start().await;
-    let client = connect(options([&stray, &cluster.rw])).await;
-    assert_eq!(client.append(&shard(), "x".into()).await.unwrap().0.get(), 1);
+    let options =
+        Options { nodes: vec![stray.address().into(), cluster.rw.address().into()], ..stray.options() };
+    let client = connect(options.clone()).await;
+    assert_eq!(client.append(&shard("s"), "x".into()).await.unwrap().0.get(), 1);
 
     cluster.ros[1].kill();
-    let error = Client::connect(options([&stray, &cluster.rw])).await.err().expect("one node against one");
+    let error = Client::connect(options).await.err().expect("one node against one");
     assert!(is_other_cluster(&error), "{error}");
     assert_eq!(stray.status().await.entries, 0);
 }
@@ -100,14 +91,9 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_entry() {
     cluster.ros[0].kill();
     write(&cluster.rw, 1..2).await;
     assert_eq!(next(&mut watch).await, Ok(entry(1)));
-    let mut idle = client.watch_next(&shard()).await.unwrap();
-    let mut command = Command::new(program("headwater"))
-        .args(["--json", "--nodes", cluster.rw.address(), "--deadline", "60s", "watch", "s", "--start", "1"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(command.stdout.take().unwrap()).lines();
-    let mut line = || serde_json::from_str::<Value>(&lines.next().unwrap().unwrap()).unwrap();
+    let mut idle = client.watch_next(&shard("s")).await.unwrap();
+    let mut command = cluster.rw.cli("watch s --start 1").with_json().spawn();
+    let mut line = || command.json_line().unwrap();
     assert_eq!(line()["seqno"], 1);
 
     cluster.rw.kill();
@@ -120,10 +106,10 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_entry() {
         assert_eq!(watch.next().await, None);
     }
     for _ in 0..2 {
-        client.append(&shard(), "new".into()).await.unwrap();
+        client.append(&shard("s"), "new".into()).await.unwrap();
     }
     assert_eq!(line()["error"]["code"], "history-changed");
-    assert_eq!(command.wait().unwrap().code(), Some(1));
+    assert_eq!(command.exit_code(), 1);
     client.append(&intact, entry(1).data).await.unwrap();
     assert_eq!(next(&mut unaffected).await, Ok(entry(1)));
 }
@@ -141,7 +127,7 @@ async fn a_watch_leaves_a_frozen_ro() {
 async fn a_watch_leaves_a_frozen_rw_for_its_successor() {
     let cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
     let (_, mut watch) = started_watch(&cluster, ReadFrom::Rw).await;
-    let operator = connect(options(cluster.nodes())).await;
+    let operator = connect(cluster.options()).await;
     cluster.rw.pause();
     operator.promote(&Promotion { rw_is_fenced: true, ..Promotion::default() }).await.unwrap();
     write(&cluster.ros[0], 1..2).await;
@@ -151,7 +137,7 @@ async fn a_watch_leaves_a_frozen_rw_for_its_successor() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_for_the_next_write_delivers_it_wherever_the_log_begins() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let client = connect(options(cluster.nodes())).await;
+    let client = connect(cluster.options()).await;
     for first in [0, 7, Seqno::MAX.get()].map(entry) {
         let shard = ShardName::new(&format!("from {}", first.seqno)).unwrap();
         let mut early = client.watch_next(&shard).await.unwrap();

@@ -9,20 +9,18 @@
 //! acknowledged or visible before the required flushes return, and the simulation cuts power.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::{Cas, ClientError, Promotion, PromotionError};
 use headwater_protocol::order::Order;
 use headwater_protocol::request::Request;
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::{Consistency, ErrorKind, Lsn, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, program};
+use headwater_protocol::{Consistency, ErrorKind, Lsn, Seqno};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{NodeExt, cli, exchange, shard};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 use headwater_tests::proxy::{Mode, Proxy};
-
-use crate::memory::exchange;
 
 const LOCAL: &str = "local";
 const RECEIVED: &str = "received 1";
@@ -39,14 +37,10 @@ const LEASE: (&str, &str) = ("lease", "1s");
 /// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(800);
 
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
-
 /// Writes one of the entries in [`KEPT`]. Panics on a mismatch.
 async fn write(node: &Node, data: &'static str, deadline: Duration) -> Result<Lsn, ClientError> {
     let before = (data == KEPT[1]).then_some(Seqno::ZERO);
-    match node.connect().await.compare_and_set(&shard(), before, data.into(), deadline).await? {
+    match node.connect().await.compare_and_set(&shard("s"), before, data.into(), deadline).await? {
         Cas::Committed(_, lsn) => Ok(lsn),
         mismatch => panic!("nobody else writes: {mismatch:?}"),
     }
@@ -54,7 +48,7 @@ async fn write(node: &Node, data: &'static str, deadline: Duration) -> Result<Ls
 
 /// The shard's entries, from a strong read that is retried until the node can serve it.
 async fn left(node: &Node) -> Vec<String> {
-    let scan = node.client(PATIENCE).await.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong).await;
+    let scan = node.client(PATIENCE).await.scan(&shard("s"), Seqno::ZERO, 10, Consistency::Strong).await;
     scan.unwrap().entries.iter().map(|entry| String::from_utf8_lossy(&entry.data).into_owned()).collect()
 }
 
@@ -129,9 +123,7 @@ async fn left_after_a_lone_promotion(cluster: &mut Cluster) -> Vec<String> {
 
 /// Runs `headwater promote`, which must report a possible loss exactly if `expected` has one.
 async fn assert_promotion_leaves(cluster: &Cluster, expected: &[&str], mode: &str) {
-    let mut command = Command::new(program("headwater"));
-    let output = command.args(["promote", "--json", "--nodes", cluster.ros[0].address()]).output().unwrap();
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let (_, report) = cli("promote").nodes(cluster.ros[0].address()).json().await;
     assert_eq!(report["may_have_lost_writes"], expected == LOST, "{mode}: {report}");
     let rw = cluster.ros.iter().find(|ro| report["name"] == ro.name()).unwrap();
     assert_eq!(left(rw).await, expected, "{mode}");
@@ -327,10 +319,8 @@ async fn an_ro_that_knows_a_new_member_is_not_promoted_without_it() {
 }
 
 fn forget(cluster: &Cluster, node: &str) -> (bool, String) {
-    let mut command = Command::new(program("headwater"));
-    command.args(["--nodes", cluster.rw.address(), "--deadline", "60s", "forget", node]);
-    let output = command.output().unwrap();
-    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    let output = cluster.rw.cli(&["forget", node]).run_blocking();
+    (output.code == 0, output.stderr)
 }
 
 /// Removing a lost member unblocks commits. The RW allows it only if no write can be lost with that member.
@@ -350,8 +340,7 @@ async fn a_lost_member_is_removed_only_once_another_ro_has_the_log() {
     let (done, why) = forget(&cluster, "ro0");
     assert!(done, "{why}");
     write(&cluster.rw, "last", PATIENCE).await.unwrap();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     cluster.ros[1].attached().await;
     assert_eq!(left(&cluster.rw).await, KEPT, "and it is not remembered after a restart");
     cluster.rw.kill();

@@ -9,8 +9,7 @@ use headwater_protocol::status::{NodeStatus, Positions};
 use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
-
-use crate::support::{seqno, shard};
+use headwater_tests::internal::{NodeExt, head_seqno, seqno, shard};
 
 /// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(400);
@@ -41,15 +40,9 @@ async fn unknown(client: &Client, name: &str, n: u64, what: &str) {
     }
 }
 
-/// The head's seqno, read directly from this node.
-async fn head(node: &Node, name: &str, consistency: Consistency) -> Option<u64> {
-    let head = node.connect().await.head(&shard(name), consistency, PATIENCE).await.unwrap();
-    head.entry.map(|entry| entry.seqno.get())
-}
-
 async fn until_head(node: &Node, name: &str, n: u64) {
     let what = format!("{} shows {name} {n}", node.address());
-    let look = || async { (head(node, name, Consistency::Eventual).await == Some(n)).then_some(()) };
+    let look = || async { (head_seqno(node, name, Consistency::Eventual).await == Some(n)).then_some(()) };
     eventually(&what, look).await;
 }
 
@@ -61,7 +54,7 @@ async fn a_write_is_answered_when_an_ro_has_it(transport: &str) {
         let lsn = write(&client, "a", n).await.unwrap();
         let received = cluster.ros[0].status().await.positions.received;
         assert!(received >= Some(lsn), "answered at {lsn}, the RO has {received:?}");
-        assert_eq!(head(&cluster.rw, "a", Consistency::Strong).await, Some(n));
+        assert_eq!(head_seqno(&cluster.rw, "a", Consistency::Strong).await, Some(n));
     }
 }
 
@@ -123,7 +116,7 @@ async fn a_write_that_waits_for_a_paused_ro_is_invisible() {
         cluster.rw.until("all is flushed, and not all visible", waits_for_ros_alone).await.positions;
     for node in [&cluster.rw, &cluster.ros[1]] {
         for consistency in [Consistency::Strong, Consistency::Eventual] {
-            assert_eq!(head(node, "a", consistency).await, Some(0), "{}", node.address());
+            assert_eq!(head_seqno(node, "a", consistency).await, Some(0), "{}", node.address());
         }
     }
     let has_all = |status: &NodeStatus| status.positions.received == positions.appended;
@@ -147,7 +140,7 @@ async fn waiting_writes_commit_when_an_ro_returns() {
         cluster.ros[0].kill();
         cluster.rw.until("the RO is gone", |status| status.replicas.is_empty()).await;
         unknown(&client, "a", 2 * round + 1, "one RO").await;
-        assert_eq!(head(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round));
+        assert_eq!(head_seqno(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round));
         // This write is still waiting when the RO returns.
         let waiting = tokio::spawn({
             let long = long.clone();
@@ -159,7 +152,7 @@ async fn waiting_writes_commit_when_an_ro_returns() {
             .await;
         cluster.ros[0].start().await;
         waiting.await.unwrap().unwrap();
-        assert_eq!(head(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round + 2));
+        assert_eq!(head_seqno(&cluster.rw, "a", Consistency::Eventual).await, Some(2 * round + 2));
         until_head(&cluster.ros[0], "a", 2 * round + 2).await;
     }
 }
@@ -208,8 +201,8 @@ async fn a_request_for_more_than_the_default_falls_back_at_its_deadline() {
     // The deadline that the node receives is slightly shorter than the client's.
     assert!(began.elapsed() >= SHORT * 3 / 4, "it waited for the other");
     strong.await.unwrap();
-    assert_eq!(head(&cluster.rw, "strong", Consistency::Strong).await, Some(0));
-    assert_eq!(head(&cluster.ros[0], "strong", Consistency::Strong).await, Some(0));
+    assert_eq!(head_seqno(&cluster.rw, "strong", Consistency::Strong).await, Some(0));
+    assert_eq!(head_seqno(&cluster.ros[0], "strong", Consistency::Strong).await, Some(0));
     // The fallback also happens if the client has disconnected.
     let before = cluster.rw.status().await.positions.appended;
     let gone = cluster.rw.client(SHORT).await.with_commit(CommitMode::Received(2));
@@ -263,8 +256,7 @@ async fn an_rw_stops_though_writes_wait_for_ros() {
     cluster.ros[1].kill();
     let client = cluster.rw.client(SHORT).await;
     unknown(&client, "a", 0, "2 ROs").await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     let log = cluster.rw.log();
     assert!(log.contains("uncommitted writes still wait for ROs"));
     assert!(!log.contains("RO did not catch up"), "it waited for what the RO may not apply");

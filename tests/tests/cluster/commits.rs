@@ -1,23 +1,20 @@
 //! Atomic commits and multi-shard reads, through the client and the CLI.
 
-pub(crate) mod relay;
-pub(crate) mod support;
-
 use std::fs;
 use std::path::Path;
 
 use headwater_client::{ClientError, Commit, Consistency, Effect, ErrorKind, Options, Outcome, ReadFrom};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_tests::cluster::{Cluster, connect};
+use headwater_tests::internal::{
+    ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, options_at, scan_data, seqno, shard as name,
+};
 use serde_json::{Value, json};
-
-use relay::{Fault, Relay};
-use support::{cli, cli_with_input, client, committed, contents, name, options, seqno};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_is_applied_whole_or_not_at_all() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [a, b, c]) = (client(&cluster).await, ["a", "b", "c"].map(name));
+    let (client, [a, b, c]) = (cluster.unrecorded_client().await, ["a", "b", "c"].map(name));
     let commit = Commit::new().if_head(&b, None).append(&a, "a0").append(&a, "a1").begin(&b, seqno(7), "b7");
     let commit = commit.truncate(&a, seqno(1));
     let Outcome::Committed { lsn, effects } = client.commit(&commit).await.unwrap() else { panic!() };
@@ -56,38 +53,38 @@ async fn the_cli_commits_binary_data_and_reads_it_back() {
             { "op": "begin", "shard": "b", "seqno": 5, "data": "" },
         ],
     });
-    let (code, done) = cli_with_input(rw, "commit -", &document.to_string()).await;
+    let (code, done) = cli_at(rw, "commit -").input(&document.to_string()).json().await;
     assert_eq!((code, &done["effects"][2]), (0, &json!({ "shard": "b", "seqno": 5 })), "{done}");
-    let (code, again) = cli_with_input(rw, "commit -", &format!("\u{feff}{document}")).await;
+    let (code, again) = cli_at(rw, "commit -").input(&format!("\u{feff}{document}")).json().await;
     assert_eq!((code, &again["condition"], &again["head"]), (3, &json!(1), &json!(1)), "{again}");
 
-    let (_, heads) = cli(rw, "heads missing a").await;
+    let (_, heads) = cli_at(rw, "heads missing a").json().await;
     let time = heads["shards"][1]["entry"]["time"].as_str().unwrap();
     let expected = json!({
         "shard": "a", "first": 0, "head": 1, "entries": 2, "bytes": 5, "deleted": false, "changed_lsn": done["lsn"],
         "entry": { "seqno": 1, "lsn": done["lsn"], "step": 1, "time": time, "bytes": 2, "data_base64": "/wA=" },
     });
     assert_eq!((&heads["shards"][0]["head"], &heads["shards"][1]), (&Value::Null, &expected));
-    let (_, list) = cli(rw, "shards --long --limit 1").await;
+    let (_, list) = cli_at(rw, "shards --long --limit 1").json().await;
     assert_eq!(
         (&list["shards"], &list["details"][0]["bytes"], &list["more"]),
         (&json!(["a"]), &json!(5), &json!(true))
     );
-    assert_eq!(cli(rw, "scan a --last 1").await.1["entries"], json!([expected["entry"]]));
+    assert_eq!(cli_at(rw, "scan a --last 1").json().await.1["entries"], json!([expected["entry"]]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_entries_may_exceed_one_response() {
     let flags = [("entry-bytes-max", "4MiB"), ("ring-bytes", "16MiB"), ("segment-bytes", "16MiB")];
     let cluster = Cluster::start(&flags, &[]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     let entries = [b"a".to_vec(), b"b".to_vec(), vec![b'c'; 4 << 20], vec![b'd'; 4 << 20]];
     for data in &entries {
         committed(&client, Commit::new().append(&shard, data.clone())).await;
     }
     let tail = client.tail(&shard, 3, Consistency::Strong).await.unwrap();
     assert_eq!((tail.entries.len(), tail.entries[0].seqno, tail.more), (2, seqno(2), true));
-    let (_, last) = cli(cluster.rw.address(), "scan s --last 3").await;
+    let (_, last) = cluster.rw.cli("scan s --last 3").json().await;
     let seqnos = last["entries"].as_array().unwrap().iter().map(|entry| entry["seqno"].as_u64().unwrap());
     assert_eq!(Vec::from_iter(seqnos), [1, 2, 3]);
 }
@@ -109,35 +106,35 @@ async fn import_writes_batches_within_the_limit_of_the_rw() {
     let dir = cluster.dir.path().join("logs");
     // The limit is 16 KiB: one entry meets it exactly, and the last exceeds it.
     let log = write_log(&dir, [100; 300].into_iter().chain([16 << 10, 100, 100, (16 << 10) + 1]));
-    let (code, report) = cli(cluster.rw.address(), &format!("import {}", dir.display())).await;
+    let (code, report) = cluster.rw.cli(&format!("import {}", dir.display())).json().await;
     assert_eq!((code, &report["entries_added"]), (1, &json!(303)), "{report}");
     assert!(report["shards"][0]["error"].as_str().unwrap().starts_with("version 308: "), "{report}");
-    assert_eq!(contents(&client(&cluster).await, "s").await, log[..303]);
-    let (_, wal) = cli(cluster.rw.address(), &format!("wal check {}", cluster.rw.data_dir().display())).await;
+    assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, log[..303]);
+    let (_, wal) = cluster.rw.cli(&format!("wal check {}", cluster.rw.data_dir().display())).json().await;
     assert!(wal["records"].as_u64().unwrap() < 20, "{wal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_protocol_1_is_named_or_avoided() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let old_rw = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    let client = connect(Options { read_from: ReadFrom::Rw, ..options(&old_rw.address) }).await;
+    let old_rw = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    let client = connect(Options { read_from: ReadFrom::Rw, ..options_at(old_rw.address()) }).await;
     let errors = [
         client.delete(&name("s")).await.unwrap_err(),
         client.heads(&[], Consistency::Strong).await.unwrap_err(),
     ];
     for error in errors {
         assert!(error.is_upgrade_needed() && error.kind() == ErrorKind::Determinate, "{error}");
-        assert!(error.to_string().contains(&old_rw.address), "{error}");
+        assert!(error.to_string().contains(old_rw.address()), "{error}");
     }
 
     let dir = cluster.dir.path().join("logs");
     let log = write_log(&dir, [1; 5].into_iter());
-    assert_eq!(cli(&old_rw.address, &format!("import {}", dir.display())).await.0, 0);
-    assert_eq!(contents(&client, "s").await, log);
+    assert_eq!(cli_at(old_rw.address(), &format!("import {}", dir.display())).json().await.0, 0);
+    assert_eq!(scan_data(&client, "s").await, log);
 
-    let old_ro = Relay::start(cluster.ros[0].address(), Fault::OldProtocol).await;
-    let (code, heads) = cli(&old_ro.address, "heads s").await;
+    let old_ro = FaultyRelay::start(cluster.ros[0].address(), Fault::OldProtocol).await;
+    let (code, heads) = cli_at(old_ro.address(), "heads s").json().await;
     assert_eq!((code, &heads["served"]), (0, &json!("rw")), "{heads}");
 }
 
@@ -153,7 +150,7 @@ async fn the_cli_names_the_operation_that_failed() {
         (json!([append, { "op": "delete" }]), 1, "invalid-argument", "operation 1: missing field `shard`"),
     ] {
         let document = json!({ "operations": operations }).to_string();
-        let (found, output) = cli_with_input(cluster.rw.address(), "commit -", &document).await;
+        let (found, output) = cluster.rw.cli("commit -").input(&document).json().await;
         assert_eq!((found, &output["error"]["code"]), (exit, &json!(code)), "{output}");
         assert!(output["error"]["message"].as_str().unwrap().contains(named), "{output}");
     }

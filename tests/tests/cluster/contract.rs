@@ -11,19 +11,14 @@ use headwater_tests::cluster::{
     Cluster, Node, PATIENCE, assert_rejected_as_behind, connect, eventually, until_resumed,
 };
 use headwater_tests::history::{Client, Connection};
-
-use crate::support::{seqno, shard};
+use headwater_tests::internal::{NodeExt, append_after, seqno, shard};
 
 fn data(n: u64) -> Bytes {
     Bytes::from(format!("entry {n}"))
 }
 
 async fn write(rw: &Connection, shard: &ShardName, number: u64) -> Lsn {
-    let expected = number.checked_sub(1).map(seqno);
-    match rw.compare_and_set(shard, expected, data(number), PATIENCE).await.unwrap() {
-        Cas::Committed(committed, lsn) if committed == seqno(number) => lsn,
-        other => panic!("{number} should be next: {other:?}"),
-    }
+    append_after(rw, shard, number.checked_sub(1).map(seqno), data(number)).await.1
 }
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, ClientError>) -> Error {
@@ -38,7 +33,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, ClientError>) -> Error {
 
 /// A client with one seed address, from which it must discover the other nodes.
 async fn client_with_seed(node: &Node, deadline: Duration) -> Client {
-    let options = Options { nodes: vec![node.address().into()], deadline, ..Options::default() };
+    let options = Options { deadline, ..node.options() };
     node.history().client(connect(options).await, "the cluster")
 }
 

@@ -9,18 +9,15 @@ use headwater_client::Promotion;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::promotion::{self, promote};
 use headwater_wal::DataDir;
 
 /// The metadata files in a data directory.
 const SMALL_FILES: [&str; 4] = ["node", "state-a", "state-b", "lock"];
 
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
-
 async fn assert_head(node: &Node, data: &str) {
-    let head = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+    let head = node.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data, data, "{}", node.name());
 }
 
@@ -29,7 +26,7 @@ async fn assert_head(node: &Node, data: &str) {
 async fn with_a_new_disk() -> Cluster {
     let often = [("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "64KiB")];
     let mut cluster = Cluster::start_of_equals(&often, &["shm"]).await;
-    cluster.client().await.append(&shard(), "first".into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), "first".into()).await.unwrap();
     cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
     cluster.rw.kill();
     fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
@@ -50,7 +47,7 @@ async fn with_a_new_disk() -> Cluster {
 
 async fn hand_over(cluster: &Cluster, to: &str) {
     cluster.settled(promotion::hand_over(&cluster.client().await, to).await.epoch).await;
-    cluster.client().await.append(&shard(), to.to_owned().into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), to.to_owned().into()).await.unwrap();
 }
 
 /// The node must not mistake its own former identity, which had the same address, for another RW. And an RO
@@ -62,8 +59,7 @@ async fn a_node_that_lost_its_disk_can_become_the_rw_again() {
     let epoch = cluster.rw.status().await.epoch;
     cluster.add_ro("tcp").await;
     // Meanwhile the RW's membership reconciler has time to contact the members.
-    cluster.ros[0].kill();
-    cluster.ros[0].start().await;
+    cluster.ros[0].restart().await;
     for node in cluster.nodes() {
         assert_head(node, "rw").await;
     }
@@ -76,7 +72,7 @@ async fn a_node_that_lost_its_disk_can_become_the_rw_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_quarantined_log_does_not_bootstrap() {
     let mut cluster = Cluster::start_of_equals(&[], &["shm"]).await;
-    cluster.client().await.append(&shard(), "first".into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), "first".into()).await.unwrap();
     cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
     cluster.rw.kill();
     DataDir::open(&cluster.rw.data_dir()).unwrap().quarantine("diverged").unwrap().unwrap();

@@ -5,14 +5,13 @@ use std::fs;
 use headwater_client::{ClientError, Commit, Consistency, Seqno};
 use headwater_protocol::Error;
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::{ClusterExt, cli_at, committed, scan_data, seqno, shard as name};
 use serde_json::json;
-
-use crate::commits::support::{cli, client, committed, contents, name, seqno};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_stale_write_succeeds_after_a_deletion() {
     let mut cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     assert_eq!(client.delete(&shard).await, Err(ClientError::Refused(Error::UnknownShard)));
     assert_eq!(client.recreate(&shard, "x".into()).await, Err(ClientError::Refused(Error::UnknownShard)));
     committed(&client, Commit::new().append(&shard, "0").append(&shard, "1")).await;
@@ -35,13 +34,13 @@ async fn no_stale_write_succeeds_after_a_deletion() {
         assert_eq!(error.deleted_head(), Some(seqno(1)));
     }
     assert_eq!(client.recreate(&shard, "new".into()).await.unwrap().0, seqno(2));
-    assert_eq!(contents(&client, "s").await, ["new"]);
+    assert_eq!(scan_data(&client, "s").await, ["new"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_watch_reports_a_deletion_and_not_a_changed_history() {
     let mut cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     client.append(&shard, "0".into()).await.unwrap();
     let mut watch = client.watch(&shard, Seqno::ZERO).await.unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap().data, "0");
@@ -60,23 +59,23 @@ async fn the_cli_deletes_and_import_says_how_to_continue() {
     for version in 0..4 {
         fs::write(dir.join(format!("s/{version}.json")), format!("v{version}")).unwrap();
     }
-    assert_eq!(cli(rw, "delete s").await.0, 5);
-    cli(rw, "append s v0").await;
-    let (code, mismatch) = cli(rw, "delete s --expected 1").await;
+    assert_eq!(cli_at(rw, "delete s").json().await.0, 5);
+    cli_at(rw, "append s v0").json().await;
+    let (code, mismatch) = cli_at(rw, "delete s --expected 1").json().await;
     assert_eq!((code, &mismatch["head"]), (3, &json!(0)));
-    let (code, deleted) = cli(rw, "delete s --expected 0").await;
+    let (code, deleted) = cli_at(rw, "delete s --expected 0").json().await;
     assert_eq!((code, &deleted["removed"]), (0, &json!(1)));
-    let (code, refused) = cli(rw, "append s x").await;
+    let (code, refused) = cli_at(rw, "append s x").json().await;
     assert_eq!((code, &refused["error"]["reason"]), (5, &json!("shard-deleted")));
-    assert_eq!(cli(rw, "shards --deleted").await.1["details"][0]["deleted"], true);
+    assert_eq!(cli_at(rw, "shards --deleted").json().await.1["details"][0]["deleted"], true);
 
     let import = format!("import {}", dir.display());
-    let (code, report) = cli(rw, &import).await;
+    let (code, report) = cli_at(rw, &import).json().await;
     let advice = "`headwater recreate` with the data of version 1";
     assert!(code == 1 && report["shards"][0]["error"].as_str().unwrap().contains(advice), "{report}");
-    assert_eq!(cli(rw, "recreate s v1").await.1["seqno"], 1);
-    assert_eq!(cli(rw, &import).await.0, 0);
-    assert_eq!(contents(&client(&cluster).await, "s").await, ["v1", "v2", "v3"]);
+    assert_eq!(cli_at(rw, "recreate s v1").json().await.1["seqno"], 1);
+    assert_eq!(cli_at(rw, &import).json().await.0, 0);
+    assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, ["v1", "v2", "v3"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +84,7 @@ async fn every_put_adds_one_entry_while_others_delete_and_recreate() {
     // The name imitates the message that carries the deleted head.
     let shard = name("s ended at seqno 999; to reuse the name, recreate it at a higher seqno");
     let writers = (0..8).map(async |_| {
-        let (client, mut seqnos) = (client(&cluster).await, Vec::new());
+        let (client, mut seqnos) = (cluster.unrecorded_client().await, Vec::new());
         for _ in 0..20 {
             seqnos.push(client.put(&shard, "x".into()).await.unwrap().0.get());
             client.delete(&shard).await.unwrap();
@@ -96,7 +95,7 @@ async fn every_put_adds_one_entry_while_others_delete_and_recreate() {
     seqnos.sort();
     assert_eq!(seqnos, Vec::from_iter(0..160));
 
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let second = Commit::new().append(&name("other"), "x").append(&shard, "x");
     assert_eq!(client.commit(&second).await.unwrap_err().deleted_head(), Some(seqno(159)));
     committed(&client, Commit::new().recreate(&shard, Seqno::MAX, "x").delete(&shard)).await;

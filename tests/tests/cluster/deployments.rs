@@ -8,8 +8,9 @@ mod systemd;
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::until_new_rw;
 
-use crate::automatic_failover::{append, settled};
+use crate::fixtures::failover::append;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kubernetes_bootstraps_once_fails_over_and_renames_its_nodes() {
@@ -46,7 +47,7 @@ async fn bootstraps_once_and_fails_over(cluster: &mut Cluster, etcd: &mut [Etcd]
     cluster.rw.spawn();
     cluster.ros.iter_mut().for_each(|ro| ro.spawn());
     Etcd::start_all(etcd).await;
-    let (_, epoch) = settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
+    let (_, epoch) = until_new_rw(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
     for node in cluster.nodes() {
         node.until("all three count", |status| status.members.nodes.iter().filter(|m| m.counts).count() == 3)
             .await;
@@ -57,11 +58,11 @@ async fn bootstraps_once_and_fails_over(cluster: &mut Cluster, etcd: &mut [Etcd]
     append(&client, "before").await;
 
     cluster.rw.kill();
-    settled(&Vec::from_iter(&cluster.ros), epoch).await;
+    until_new_rw(&Vec::from_iter(&cluster.ros), epoch).await;
 
     std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
     cluster.rw.start().await;
-    settled(&Vec::from_iter(cluster.nodes()), epoch).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), epoch).await;
     for node in cluster.nodes() {
         assert_eq!(node.status().await.cluster_id, first.cluster_id);
         let head =

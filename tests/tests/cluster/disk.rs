@@ -12,31 +12,18 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use headwater_client::{Cas, ClientError, Promotion};
 use headwater_protocol::status::ProblemKind;
-use headwater_protocol::{Consistency, Error, Seqno, ShardName};
+use headwater_protocol::{Consistency, Error, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program, report_skipped};
 use headwater_tests::history::Connection;
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{NodeExt, shard, until_cleared, until_shown};
 use headwater_tests::small_disk::SmallDisk;
 use headwater_tests::snapshot::snapshot;
 
-use crate::degraded::{HTTP, cleared, shown};
-
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
+use crate::fixtures::disk::small_disk;
 
 async fn append(rw: &Connection, expected: Option<Seqno>) -> Result<Cas, ClientError> {
-    rw.compare_and_set(&shard(), expected, Bytes::from(vec![5; 10_000]), PATIENCE).await
-}
-
-/// A disk, and a file on it that takes half of its space. `None` if this host cannot mount one.
-pub(crate) fn small_disk(dir: &Path) -> Option<(SmallDisk, PathBuf)> {
-    let mounted = SmallDisk::mount(&dir.join("disk"), 2 << 20);
-    let disk = mounted
-        .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))
-        .ok()?;
-    let ballast = disk.path().join("ballast");
-    fs::write(&ballast, vec![0; 1 << 20]).unwrap();
-    Some((disk, ballast))
+    rw.compare_and_set(&shard("s"), expected, Bytes::from(vec![5; 10_000]), PATIENCE).await
 }
 
 /// Writes until the disk is full, and returns the head.
@@ -65,15 +52,14 @@ async fn an_rw_with_a_full_disk_rejects_writes_serves_reads_and_recovers() {
     cluster.rw.until("it says that its disk is full", |status| status.disk_full).await;
     cluster.rw.logged("disk full; rejecting writes").await;
     for node in cluster.nodes() {
-        let seen = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+        let seen = node.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(seen.entry.unwrap().seqno, head, "on {}", node.address());
     }
     // A restart on the full disk recovers exactly the accepted writes.
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     cluster.all_attached().await;
     let rw = cluster.rw.connect().await;
-    let seen = rw.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+    let seen = rw.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(seen.entry.unwrap().seqno, head);
     let head = fill(&rw, Some(head)).await;
 
@@ -90,7 +76,7 @@ async fn an_rw_with_a_full_disk_rejects_writes_serves_reads_and_recovers() {
     cluster.rw.until("it has room again", |status| !status.disk_full).await;
     let ours = snapshot(&rw, Consistency::Strong, PATIENCE).await.unwrap();
     for ro in &cluster.ros {
-        let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let theirs = ro.state().await;
         assert!(ours == theirs, "{} differs", ro.address());
     }
     drop(cluster);
@@ -107,7 +93,7 @@ async fn an_rw_with_a_full_disk_switches_over_without_loss() {
     let mut head = fill(&rw, None).await;
     // Ever smaller entries use up the rest of the log's space.
     for bytes in (0..10_000).step_by(8).rev() {
-        match rw.compare_and_set(&shard(), Some(head), vec![5; bytes].into(), PATIENCE).await {
+        match rw.compare_and_set(&shard("s"), Some(head), vec![5; bytes].into(), PATIENCE).await {
             Ok(Cas::Committed(seqno, _)) => head = seqno,
             Err(ClientError::Refused(Error::DiskFull)) => {}
             other => panic!("{other:?}"),
@@ -146,26 +132,24 @@ async fn an_ro_with_a_full_disk_resumes_without_a_hole_in_its_log() {
         cluster.ros[0].log().contains("disk full; replication waits for space").then_some(())
     };
     eventually("the RO's disk is full", fill).await;
-    shown(&cluster.ros[0], ProblemKind::DiskFull).await;
+    until_shown(&cluster.ros[0], ProblemKind::DiskFull).await;
     // When the link closes, the RO has these writes only in memory.
     for _ in 0..20 {
         write().await;
     }
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     cluster.ros[0].logged("link to the RW closed").await;
     fs::remove_file(&ballast).unwrap();
     cluster.all_attached().await;
-    cleared(&cluster.ros[0], ProblemKind::DiskFull).await;
+    until_cleared(&cluster.ros[0], ProblemKind::DiskFull).await;
     let rw = cluster.rw.connect().await;
     assert!(matches!(append(&rw, head).await, Ok(Cas::Committed(..))));
 
-    cluster.ros[0].kill();
-    cluster.ros[0].start().await;
+    cluster.ros[0].restart().await;
     cluster.all_attached().await;
     assert!(!cluster.ros[0].log().contains("log quarantined"), "its log has a hole");
     let ours = snapshot(&rw, Consistency::Strong, PATIENCE).await.unwrap();
-    let theirs = snapshot(&cluster.ros[0].connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let theirs = cluster.ros[0].state().await;
     assert!(ours == theirs);
     drop(cluster);
 }
@@ -216,14 +200,13 @@ async fn a_directory_that_cannot_be_written_is_named() {
 async fn a_log_of_another_cluster_is_not_touched() {
     let mut cluster = Cluster::start(&[("cluster", "north")], &[]).await;
     append(&cluster.rw.connect().await, None).await.unwrap();
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     let rw = &mut cluster.rw;
     let said = fails_to_start(rw.set("cluster", "south")).await;
     assert!(said.contains("belongs to the cluster 'north', not 'south'"), "{said}");
     // The segment size is fixed when the log is created, so a different setting does no harm.
     rw.set("cluster", "north").set("segment-bytes", "128KiB").start().await;
-    let head = rw.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+    let head = rw.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
     assert!(head.entry.is_some());
 }
 
@@ -266,6 +249,6 @@ async fn corruption_in_the_middle_of_the_log_is_reported_and_prevents_startup() 
     // The failed start has not truncated the log: with the byte restored, all entries are there.
     file.write_all_at(&byte, middle).unwrap();
     cluster.rw.start().await;
-    let seen = cluster.rw.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+    let seen = cluster.rw.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(seen.entry.map(|entry| entry.seqno), head);
 }

@@ -2,9 +2,8 @@
 
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::internal::{ClusterExt, NodeExt};
 use headwater_tests::snapshot::{Snapshot, snapshot};
-
-use crate::support::assert_equal;
 
 const ROUNDS: u64 = 10;
 
@@ -43,7 +42,7 @@ async fn repeated_rw_crashes_lose_no_acknowledged_or_observed_write() {
             seen.push(snapshot(&ro.connect().await, Consistency::Eventual, PATIENCE).await.unwrap());
         }
         cluster.rw.start().await;
-        let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let ours = cluster.rw.state().await;
         for theirs in &seen {
             assert_part_of(theirs, &ours);
         }
@@ -53,7 +52,7 @@ async fn repeated_rw_crashes_lose_no_acknowledged_or_observed_write() {
     let history = load.stop().await;
     let counts = history.assert_linearizable();
     assert!(counts.committed > 400 && counts.strong_reads > 200, "{counts:?}");
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// S3, E2: records that the RO received but the RW never flushed are gone from both nodes afterwards.
@@ -74,7 +73,7 @@ async fn the_rw_and_an_ro_converge_after_crashing_together() {
     }
     let history = load.stop().await;
     history.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// A restart starts a new epoch even if the cluster was idle and there is nothing to recover.

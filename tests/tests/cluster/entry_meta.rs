@@ -1,30 +1,23 @@
 //! Each entry's LSN and commit time (W11), through the client and the CLI.
 
-use std::io::{BufRead, BufReader};
 use std::time::UNIX_EPOCH;
 
+use futures_util::future::join_all;
 use headwater_client::Consistency::Strong;
 use headwater_client::{
     Client, Commit, CommitMode, Connection, EntryMeta, Lsn, Options, PrefixCursor, PrefixEvent, PrefixWatch,
     Promotion, ReadFrom, Seqno, SnapshotReader, Watch,
 };
-use headwater_protocol::frame::OPENING_BYTES;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
+use headwater_tests::internal::{
+    Action, ClusterExt, NodeExt, Relay, append_to, cli_at, committed, interleave_with_meta, reader_at, seqno,
+    shard as name,
+};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use crate::commits::support::{append, cli, client, command, committed, name, options, seqno};
-use crate::transfer::interleave::{Action, interleave_with_meta};
-
 type Metas = Vec<Option<EntryMeta>>;
-
-/// A client that reads only from this address.
-async fn reader(address: &str) -> Client {
-    connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(address) }).await
-}
 
 fn positions(metas: &[Option<EntryMeta>]) -> Vec<Option<(Lsn, u16)>> {
     metas.iter().map(|meta| meta.map(|meta| (meta.lsn, meta.step))).collect()
@@ -77,18 +70,18 @@ async fn all_reads(client: &Client) -> Metas {
 async fn every_read_reports_the_lsn_and_time_of_the_write_on_every_node() {
     let now_ms = || UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     let (before, cluster) = (now_ms(), Cluster::start(&[], &["tcp"]).await);
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     client.begin(&shard, seqno(5), "truncated".into()).await.unwrap();
     let (_, alone) = client.append(&shard, vec![0; 5000].into()).await.unwrap();
-    let together = append(&client, &["s", "deleted", "s"]).await;
+    let together = append_to(&client, &["s", "deleted", "s"]).await;
     let times = before..=now_ms();
     // The shard's LSN is then not that of its head.
     committed(&client, Commit::new().truncate(&shard, seqno(6)).delete(&name("deleted"))).await;
 
-    let metas = all_reads(&reader(cluster.rw.address()).await).await;
+    let metas = all_reads(&reader_at(cluster.rw.address()).await).await;
     assert_eq!(positions(&metas), [(alone, 0), (together, 0), (together, 2)].map(Some));
     assert!(metas.iter().flatten().all(|meta| times.contains(&meta.time_ms)), "{times:?}: {metas:?}");
-    assert_eq!(all_reads(&reader(cluster.ros[0].address()).await).await, metas);
+    assert_eq!(all_reads(&reader_at(cluster.ros[0].address()).await).await, metas);
     let session = client.session();
     assert_eq!(session.head_with_meta(&name("deleted"), Strong).await.unwrap().meta(), None);
     assert!(session.position() > together);
@@ -97,9 +90,9 @@ async fn every_read_reports_the_lsn_and_time_of_the_write_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_sort_into_commit_order_across_shards() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     for shards in [&["1z"][..], &["1a"], &["1m"], &["0z", "0a", "0m"]] {
-        append(&client, shards).await;
+        append_to(&client, shards).await;
     }
     let (metas, shards) = until_complete(&mut client.watch_prefix_with_meta(PrefixCursor::new(""))).await;
     let mut entries = Vec::from_iter(metas.into_iter().zip(shards));
@@ -113,13 +106,13 @@ async fn entries_sort_into_commit_order_across_shards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn long_reads_keep_entries_and_metadata_aligned() {
     let cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &["tcp"]).await;
-    let (client, mut expected) = (client(&cluster).await, Vec::new());
+    let (client, mut expected) = (cluster.unrecorded_client().await, Vec::new());
     for _ in 0..3 {
-        let lsn = append(&client, &["s"; 3000]).await;
+        let lsn = append_to(&client, &["s"; 3000]).await;
         expected.extend((0..3000).map(|step| Some((lsn, step))));
     }
     for node in cluster.nodes() {
-        let reader = reader(node.address()).await;
+        let reader = reader_at(node.address()).await;
         assert_eq!(positions(&all_reads(&reader).await), expected);
         let heads = reader.heads_with_meta(&vec![name("s"); 2000], Strong).await.unwrap();
         assert_eq!(positions(&heads.metas), [expected[8999]; 2000]);
@@ -129,47 +122,50 @@ async fn long_reads_keep_entries_and_metadata_aligned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_from_before_the_upgrade_have_none() {
     let mut cluster = Cluster::start(&[("log-format-max", "2")], &["tcp"]).await;
-    let old = client(&cluster).await;
-    append(&old, &["s", "s"]).await;
+    let old = cluster.unrecorded_client().await;
+    append_to(&old, &["s", "s"]).await;
     assert_eq!(all_reads(&old).await, [None, None]);
     cluster.rw.unset("log-format-max");
     cluster.crash_rw().await;
     cluster.all_attached().await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     client.upgrade_format().await.unwrap();
-    let lsn = append(&client, &["other", "s"]).await;
+    let lsn = append_to(&client, &["other", "s"]).await;
     for node in cluster.nodes() {
-        assert_eq!(positions(&all_reads(&reader(node.address()).await).await), [None, None, Some((lsn, 1))]);
+        assert_eq!(
+            positions(&all_reads(&reader_at(node.address()).await).await),
+            [None, None, Some((lsn, 1))]
+        );
     }
 
     let rw = cluster.rw.address();
-    let entries = &cli(rw, "scan s --start 1").await.1["entries"];
+    let entries = &cli_at(rw, "scan s --start 1").json().await.1["entries"];
     let time = entries[1]["time"].as_str().unwrap();
     let old = json!({ "seqno": 1, "lsn": null, "step": null, "time": null, "bytes": 1, "data": "x" });
     let new = json!({ "seqno": 2, "lsn": lsn, "step": 1, "time": time, "bytes": 1, "data": "x" });
     assert_eq!(*entries, json!([old, new]));
-    assert_eq!(cli(rw, "scan s --last 2").await.1["entries"], *entries);
-    assert_eq!(cli(rw, "head s").await.1["entry"], new);
-    let mut watch = command(rw, "watch s --start 1").spawn().unwrap();
-    let lines = BufReader::new(watch.stdout.take().unwrap()).lines().take(2);
-    let lines = Value::from_iter(lines.map(|line| line.unwrap().parse::<Value>().unwrap()));
-    assert!(watch.wait().unwrap().success());
+    assert_eq!(cli_at(rw, "scan s --last 2").json().await.1["entries"], *entries);
+    assert_eq!(cli_at(rw, "head s").json().await.1["entry"], new);
+    let mut watch = cli_at(rw, "watch s --start 1").with_json().spawn();
+    let lines = Value::from_iter(std::iter::from_fn(|| watch.json_line()).take(2));
+    watch.close_stdout();
+    assert_eq!(watch.exit_code(), 0);
     assert_eq!(lines, *entries);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_keep_their_metadata_across_a_failover() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let on_rw = connect(Options { read_from: ReadFrom::Rw, ..options(cluster.rw.address()) }).await;
-    let before = append(&on_rw.with_commit(CommitMode::Flushed(1)), &["s"]).await;
+    let on_rw = connect(Options { read_from: ReadFrom::Rw, ..cluster.rw.options() }).await;
+    let before = append_to(&on_rw.with_commit(CommitMode::Flushed(1)), &["s"]).await;
     let mut watch = on_rw.watch_with_meta(&name("s"), Seqno::ZERO).await.unwrap();
     let mut prefix = on_rw.watch_prefix_with_meta(PrefixCursor::new(""));
     let mut seen = [watched(&mut watch, 1).await, until_complete(&mut prefix).await.0];
 
     cluster.rw.kill();
     on_rw.promote(&Promotion::default()).await.unwrap();
-    let promoted = reader(cluster.ros[0].address()).await;
-    let after = append(&promoted, &["s"]).await;
+    let promoted = reader_at(cluster.ros[0].address()).await;
+    let after = append_to(&promoted, &["s"]).await;
     seen[0].extend(watched(&mut watch, 1).await);
     seen[1].extend(until_complete(&mut prefix).await.0);
     let metas = all_reads(&promoted).await;
@@ -177,30 +173,13 @@ async fn watches_keep_their_metadata_across_a_failover() {
     assert_eq!(seen, [metas.clone(), metas]);
 }
 
-/// An address at which `node` negotiates this protocol version. It would still send metadata if it were asked.
-async fn with_protocol(node: &str, version: u8) -> String {
-    let (listener, node) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), node.to_owned());
-    let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
-        loop {
-            let (mut client, node) = (listener.accept().await.unwrap().0, node.clone());
-            tokio::spawn(async move {
-                let (mut node, mut preamble) = (TcpStream::connect(node).await?, [0; OPENING_BYTES]);
-                client.read_exact(&mut preamble).await?;
-                preamble[8] = version;
-                node.write_all(&preamble).await?;
-                copy_bidirectional(&mut client, &mut node).await
-            });
-        }
-    });
-    address
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_older_protocol_receives_plain_requests() {
     let cluster = Cluster::start(&[], &[]).await;
-    let lsn = append(&client(&cluster).await, &["s", "s"]).await;
-    let speaking = async |version| reader(&with_protocol(cluster.rw.address(), version).await).await;
+    let lsn = append_to(&cluster.unrecorded_client().await, &["s", "s"]).await;
+    let address = cluster.rw.address();
+    let relays = join_all([1, 2, 3].map(|version| Relay::with_protocol(address, version))).await;
+    let speaking = async |version: usize| reader_at(relays[version - 1].address()).await;
     let first = speaking(1).await;
     assert_eq!(basic_reads(&first).await, [None, None]);
     assert!(first.tail_with_meta(&name("s"), 1, Strong).await.unwrap_err().is_upgrade_needed());
@@ -213,14 +192,14 @@ async fn only_watches_that_opt_in_request_metadata() {
     let cluster = Cluster::start(&[], &[]).await;
     let (rw, shard) = (cluster.rw.address(), &name("s"));
     let plain_reads = async |relay: &str| {
-        let (client, node) = (reader(relay).await, Connection::open(relay, PATIENCE).await.unwrap());
+        let (client, node) = (reader_at(relay).await, Connection::open(relay, PATIENCE).await.unwrap());
         let watches = [
             client.watch_next(shard).await,
             client.watch(shard, Seqno::ZERO).await,
             node.watch(shard, Seqno::ZERO).await,
         ];
         // Two entries, so that the prefix watch scans.
-        append(&client, &["s", "s"]).await;
+        append_to(&client, &["s", "s"]).await;
         for watch in watches {
             watch.unwrap().next().await.unwrap().unwrap();
         }
@@ -239,9 +218,9 @@ async fn only_watches_that_opt_in_request_metadata() {
     };
     timeout(PATIENCE, interleave_with_meta(rw, plain_reads, check)).await.unwrap();
 
-    let (client, node) = (reader(rw).await, Connection::open(rw, PATIENCE).await.unwrap());
+    let (client, node) = (reader_at(rw).await, Connection::open(rw, PATIENCE).await.unwrap());
     let watches = [client.watch_next_with_meta(shard).await, node.watch_with_meta(shard, seqno(2)).await];
-    let lsn = append(&client, &["s"]).await;
+    let lsn = append_to(&client, &["s"]).await;
     for watch in watches {
         assert_eq!(positions(&watched(&mut watch.unwrap(), 1).await), [Some((lsn, 0))]);
     }

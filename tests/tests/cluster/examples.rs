@@ -1,33 +1,31 @@
 //! Runs the programs in `client/examples`.
 
-use std::fs;
-use std::process::{Child, Command};
+use std::process::Command;
+use std::{fs, io};
 
 use headwater_client::{Client, Consistency, Promotion, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{NodeExt, Process, Relay};
 use headwater_tests::nodejs;
 use headwater_tests::promotion::{hand_over, promote};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use crate::http::http_address;
-
-const API: [(&str, &str); 2] = [("http-listen", "127.0.0.1:0"), ("http-api", "on")];
-
-/// A running example. It is killed when dropped.
+/// A running example. It is terminated when dropped.
 struct Example {
-    process: Child,
+    process: Process,
     stdout: NamedTempFile,
 }
 
 impl Example {
     fn start(command: &mut Command) -> Example {
         let stdout = NamedTempFile::new().unwrap();
-        let process = command.stdout(stdout.reopen().unwrap()).spawn();
-        Example { process: process.unwrap_or_else(|error| panic!("cannot run {command:?}: {error}")), stdout }
+        Example { process: Process::spawn_with_stdout(command, stdout.reopen().unwrap()), stdout }
     }
 
     fn output(&self) -> String {
@@ -40,19 +38,13 @@ impl Example {
 
     /// Returns its output.
     async fn exits_with(mut self, code: i32) -> String {
-        let status = eventually("the example exits", async || self.process.try_wait().unwrap()).await;
-        assert_eq!(status.code(), Some(code));
+        eventually("the example exits", async || self.process.has_exited().then_some(())).await;
+        assert_eq!(self.process.exit_code(), code);
         self.output().trim().into()
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).unwrap();
-    }
-}
-
-impl Drop for Example {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        self.process.signal(signal);
     }
 }
 
@@ -70,7 +62,7 @@ async fn the_config_store_continues_through_a_switchover_and_a_crash() {
     let mut cluster =
         Cluster::start_of_equals(&[API[0], API[1], ("commit", "flushed 1")], &["tcp", "tcp"]).await;
     let client = cluster.client().await;
-    let addresses = futures_util::future::join_all(cluster.nodes().map(http_address)).await;
+    let addresses = futures_util::future::join_all(cluster.nodes().map(Node::http_address)).await;
     let nodes = Vec::from_iter(addresses.iter().map(String::as_str));
     let (watch, mut changes) = (config_store(&nodes, "watch"), Vec::new());
     for (command, result) in [("set n \"é\"", "n = \"é\""), ("delete n", "n is unset"), ("set n 0", "n = 0")]
@@ -103,19 +95,27 @@ async fn the_config_store_continues_through_a_switchover_and_a_crash() {
     assert_eq!(Vec::from_iter(watch_on_victim.output().lines()), changes[1..]);
 }
 
-/// Relays a connection until either side sends `text`. Withholds that, and returns the client's socket.
-async fn relay_until(mut client: TcpStream, node: String, text: &str) -> Option<TcpStream> {
-    let mut node = TcpStream::connect(node).await.unwrap();
+/// Relays a connection until either side sends `text`. Withholds that, and passes the client's socket to `held`.
+async fn relay_until(
+    mut client: TcpStream,
+    mut node: TcpStream,
+    text: &str,
+    held: mpsc::UnboundedSender<TcpStream>,
+) -> io::Result<()> {
     loop {
-        let (mut request, mut response) = (Vec::with_capacity(4096), Vec::with_capacity(4096));
+        let mut request = Vec::with_capacity(4096);
+        let mut response = Vec::with_capacity(4096);
         let (bytes, to) = tokio::select! {
             _ = client.read_buf(&mut request) => (request, &mut node),
             _ = node.read_buf(&mut response) => (response, &mut client),
         };
         if String::from_utf8_lossy(&bytes).contains(text) {
-            return Some(client);
+            return held.send(client).map_err(io::Error::other);
         }
-        to.write_all(&bytes).await.ok().filter(|()| !bytes.is_empty())?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        to.write_all(&bytes).await?;
     }
 }
 
@@ -125,7 +125,7 @@ async fn the_config_store_settles_unknown_outcomes() {
         return;
     }
     let cluster = Cluster::start(&API, &[]).await;
-    let node = http_address(&cluster.rw).await;
+    let node = cluster.rw.http_address().await;
     let (request, response) = ("\"operations\"", "\"effects\"");
     for (command, lost, meanwhile, code, result) in [
         ("add n 1", response, "add n 10", 0, "n = 11"),
@@ -134,16 +134,12 @@ async fn the_config_store_settles_unknown_outcomes() {
         ("delete n", request, "set n 6", 0, "n is unset"),
         ("set n 7", response, "delete n", 4, "n is unset"),
     ] {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let writer = config_store(&[&listener.local_addr().unwrap().to_string(), &node], command);
-        let mut relays = JoinSet::new();
-        let connection = loop {
-            tokio::select! {
-                client = listener.accept() => drop(relays.spawn(relay_until(client.unwrap().0, node.clone(), lost))),
-                Some(held) = relays.join_next() => if let Some(held) = held.unwrap() { break held },
-                () = tokio::time::sleep(PATIENCE) => panic!("`{command}` sent no commit"),
-            }
-        };
+        let (sender, mut held) = mpsc::unbounded_channel();
+        let relay =
+            Relay::start(&node, move |client, node| relay_until(client, node, lost, sender.clone())).await;
+        let writer = config_store(&[relay.address(), &node], command);
+        let connection =
+            timeout(PATIENCE, held.recv()).await.unwrap_or_else(|_| panic!("`{command}` sent no commit"));
         config_store(&[&node], meanwhile).exits_with(0).await;
         drop(connection);
         writer.exits_with(code).await;

@@ -14,12 +14,9 @@ mod restarted_candidate;
 mod scrub;
 mod slow_nodes;
 
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
+use headwater_tests::internal::shard;
 
 /// An RW and two ROs that all have five entries.
 async fn start(flags: &[(&'static str, &str)]) -> Cluster {
@@ -32,7 +29,7 @@ async fn start(flags: &[(&'static str, &str)]) -> Cluster {
 async fn append(node: &Node) {
     let client = node.client(PATIENCE).await;
     for _ in 0..5 {
-        client.append(&shard(), "entry".into()).await.unwrap();
+        client.append(&shard("s"), "entry".into()).await.unwrap();
     }
 }
 
@@ -52,7 +49,7 @@ async fn append_everywhere(cluster: &Cluster) {
 /// A strong read on every node finds `count` entries.
 async fn assert_entries(cluster: &Cluster, count: u64) {
     for node in cluster.nodes() {
-        let head = node.client(PATIENCE).await.head(&shard(), Consistency::Strong).await.unwrap();
+        let head = node.client(PATIENCE).await.head(&shard("s"), Consistency::Strong).await.unwrap();
         assert_eq!(head.entry.unwrap().seqno.get() + 1, count, "{}", node.name());
     }
 }

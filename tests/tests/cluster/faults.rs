@@ -4,38 +4,29 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_client::{Cas, ClientError};
+use headwater_client::ClientError;
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
 use headwater_tests::history::Connection;
+use headwater_tests::internal::{ClusterExt, NodeExt, append_after, shard};
 use headwater_tests::proxy::{Mode, Proxy};
-use headwater_tests::snapshot::snapshot;
 use tokio::task::JoinSet;
 
 /// The deadline of a read that must time out.
 const SOON: Duration = Duration::from_millis(500);
 
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
-
 async fn append(rw: &Connection, expected: Option<Seqno>, bytes: usize) -> Seqno {
-    match rw.compare_and_set(&shard(), expected, Bytes::from(vec![7; bytes]), PATIENCE).await.unwrap() {
-        Cas::Committed(seqno, _) => seqno,
-        other => panic!("nobody else writes: {other:?}"),
-    }
+    append_after(rw, &shard("s"), expected, vec![7; bytes]).await.0
 }
 
 async fn strong_head(node: &Connection, deadline: Duration) -> Result<Option<Seqno>, ClientError> {
-    let head = node.head(&shard(), Consistency::Strong, deadline).await?;
+    let head = node.head(&shard("s"), Consistency::Strong, deadline).await?;
     Ok(head.entry.map(|entry| entry.seqno))
 }
 
 async fn assert_equal(one: &Node, other: &Node) {
-    let ours = snapshot(&one.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
-    let theirs = snapshot(&other.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
-    assert!(ours == theirs, "{} and {} differ", one.address(), other.address());
+    assert!(one.state().await == other.state().await, "{} and {} differ", one.address(), other.address());
 }
 
 /// S4, S5: the RW does not wait for a paused RO. An RO that lags by more than a ring buffer catches up from
@@ -149,7 +140,7 @@ async fn strong_reads_fail_once_the_lease_of_a_paused_rw_expires() {
         ro.until("its lease runs out", expired).await;
         let connection = ro.connect().await;
         assert_rejected_as_behind(strong_head(&connection, SOON)).await;
-        let weak = connection.head(&shard(), Consistency::Eventual, PATIENCE).await.unwrap();
+        let weak = connection.head(&shard("s"), Consistency::Eventual, PATIENCE).await.unwrap();
         assert_eq!(weak.entry.map(|entry| entry.seqno), Some(head));
     }
     cluster.rw.resume();
@@ -181,12 +172,12 @@ async fn ros_serve_weak_reads_while_the_rw_is_down() {
 
         let connection = ro.connect().await;
         assert_rejected_as_behind(strong_head(&connection, SOON)).await;
-        let weak = connection.head(&shard(), Consistency::Eventual, PATIENCE).await.unwrap();
+        let weak = connection.head(&shard("s"), Consistency::Eventual, PATIENCE).await.unwrap();
         assert_eq!(weak.entry.map(|entry| entry.seqno), Some(head));
         let at_least = Consistency::AtLeast(applied.unwrap());
-        let known = connection.head(&shard(), at_least, PATIENCE).await.unwrap();
+        let known = connection.head(&shard("s"), at_least, PATIENCE).await.unwrap();
         assert_eq!(known.entry.map(|entry| entry.seqno), Some(head));
-        let write = connection.compare_and_set(&shard(), Some(head), Bytes::new(), PATIENCE).await;
+        let write = connection.compare_and_set(&shard("s"), Some(head), Bytes::new(), PATIENCE).await;
         let refusal = ClientError::Refused(Error::NotWritable { rw: rw_address.clone() });
         assert_eq!(write.unwrap_err(), refusal);
     }
@@ -234,8 +225,7 @@ async fn an_ro_unaware_of_an_rw_restart_serves_no_stale_read() {
         // In even rounds, the RO still gets timestamps but no log. In odd rounds, it gets nothing.
         let mode = if round % 2 == 0 { Mode::HeldFromUpstream(proxy.accepted() - 2) } else { Mode::Held };
         proxy.set(mode);
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
         load.writes(20).await;
         proxy.set(Mode::Open);
         cluster.all_attached().await;
@@ -263,8 +253,7 @@ async fn an_ro_paused_through_an_rw_restart_serves_no_stale_read() {
             }
         }
         cluster.ros.iter().for_each(Node::pause);
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
         head = append(&cluster.rw.connect().await, Some(head), 100).await;
         // Send the reads during the pause, so that the RO handles them as soon as it resumes.
         let mut reads = JoinSet::new();
@@ -293,7 +282,7 @@ async fn a_replacement_rw_waits_for_the_leases_of_the_previous_rw() {
     let mut second = Node::rw(cluster.dir.path(), "second");
     second.record_in(cluster.history()).set("lease", "20ms");
     // F24: a copy contacts only the members that its settings name.
-    second.set("peers", Vec::from_iter(cluster.nodes().map(Node::address)).join(","));
+    second.set("peers", cluster.addresses());
     std::fs::create_dir(second.data_dir()).unwrap();
     for file in std::fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap()) {
         if file.file_type().unwrap().is_file() {
@@ -335,8 +324,7 @@ async fn an_ro_of_a_restarted_rw_serves_the_complete_log_or_waits() {
     for _ in 0..200 {
         head = Some(append(&rw, head, 16_000).await);
     }
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     for transport in ["shm", "tcp"] {
         let mut ro = cluster.ro(transport, cluster.rw.address(), transport);
         ro.start().await;

@@ -4,18 +4,15 @@
 //! that nothing is acknowledged or visible before the required flushes return. `tests/simulation` cuts power.
 
 use std::pin::pin;
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_client::Cas;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ErrorKind, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::faulty_host::FaultyHost;
-use serde_json::Value;
-
-use crate::support::assert_equal;
+use headwater_tests::internal::{ClusterExt, cli};
 
 /// The exit code of a node after a disk failure.
 const EXIT_DISK_FAILED: Option<i32> = Some(74);
@@ -60,7 +57,7 @@ async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     }
     cluster.rw.start().await;
     cluster.all_attached().await;
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 
     // A write in the same batch as the epoch's first record would need no `fdatasync`.
     cluster.all_persisted().await;
@@ -72,7 +69,7 @@ async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     client.append(&shard, "without the RO".into()).await.unwrap();
     cluster.ros[0].start().await;
     cluster.all_attached().await;
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// This shows that an acknowledged write is on the disks that its commit mode requires, and so would survive
@@ -135,15 +132,10 @@ async fn a_read_does_not_wait_for_the_flush_of_a_later_write() {
 
 /// Each record's epoch and time.
 fn times(node: &Node) -> Vec<(u64, u64)> {
-    let mut dump = Command::new(program("headwater"));
-    let output = dump.args(["wal", "dump", "--json"]).arg(node.data_dir()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let records = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let records = cli("wal dump --json").arg(node.data_dir()).run_blocking().expect_code(0).json_lines();
     records
-        .map(|record| {
-            let record = record.unwrap();
-            (record["epoch"].as_u64().unwrap(), record["time_ms"].as_u64().unwrap())
-        })
+        .iter()
+        .map(|record| (record["epoch"].as_u64().unwrap(), record["time_ms"].as_u64().unwrap()))
         .collect()
 }
 
@@ -177,7 +169,7 @@ async fn wall_clock_jumps_are_tolerated() {
     load.work(0, 51).await;
     load.stop().await.assert_linearizable();
     assert_eq!((cluster.rw.status().await.epoch, links()), (epoch, links_before), "nobody noticed");
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 
     let times = times(&cluster.rw);
     let falls = times.windows(2).filter(|pair| pair[0].1 > pair[1].1).map(|pair| pair[0].1 - pair[1].1);

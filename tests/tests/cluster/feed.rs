@@ -7,46 +7,15 @@ mod wal;
 use headwater_client::Consistency::{Eventual, Strong};
 use headwater_client::FeedStart::{After, AfterLsn, Beginning, Now};
 use headwater_client::{
-    ChangeKind, Client, ClientError, Commit, Feed, FeedBatch, FeedChange, FeedError, FeedPosition, FeedStart,
-    Options, ReadFrom,
+    ChangeKind, Client, ClientError, Commit, Feed, FeedChange, FeedError, FeedPosition, FeedStart,
 };
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 
-use crate::cold::{SHARDS, TINY, data, fill, history};
-use crate::commits::support::{client, committed, name, options, seqno};
-
-/// Has feeds read every position from the state, as they do those before the WAL.
-pub(crate) const STATE_ONLY: (&str, &str) = ("feed-wal", "off");
-
-/// A client that reads only from this node.
-pub(crate) async fn on(node: &Node) -> Client {
-    connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(node.address()) }).await
-}
-
-pub(crate) async fn next(feed: &mut Feed) -> Result<FeedBatch, FeedError> {
-    timeout(PATIENCE, feed.next()).await.expect("the feed is silent")
-}
-
-/// The changes and their positions, until the feed has caught up and delivered at least `count`.
-async fn take(feed: &mut Feed, count: usize) -> Vec<(FeedChange, FeedPosition)> {
-    let mut all: Vec<(FeedChange, _)> = Vec::new();
-    loop {
-        let batch = next(feed).await.unwrap();
-        let is_split =
-            all.last().zip(batch.changes.first()).is_some_and(|((last, _), first)| last.shares_commit(first));
-        assert!(!is_split, "a commit is split");
-        let stored = |change| batch.position_after(change).to_string().parse().unwrap();
-        all.extend(batch.changes.iter().map(|change| (change.clone(), stored(change))));
-        if batch.caught_up && all.len() >= count {
-            return all;
-        }
-    }
-}
-
-pub(crate) async fn read(client: &Client, prefix: &str, start: FeedStart) -> Vec<(FeedChange, FeedPosition)> {
-    take(&mut client.feed(prefix, start, Strong), 0).await
-}
+use crate::fixtures::feed::{assert_filled, next, read, take};
+use crate::fixtures::history::{SHARDS, TINY, fill};
 
 /// The error that ends a feed without another change.
 async fn failure(feed: &mut Feed) -> ClientError {
@@ -59,27 +28,18 @@ async fn failure(feed: &mut Feed) -> ClientError {
     }
 }
 
-/// Checks that the changes are those of a [`fill`].
-#[track_caller]
-pub(crate) fn assert_filled(changes: &[(FeedChange, FeedPosition)], seqnos: std::ops::Range<u64>) {
-    let keys = Vec::from_iter(changes.iter().map(|(change, _)| (change.shard.as_str(), change.seqno.get())));
-    assert_eq!(keys, Vec::from_iter(seqnos.flat_map(|seqno| SHARDS.map(|shard| (shard, seqno)))));
-    assert!(changes.iter().all(|(change, _)| change.data == data(change.shard.as_str(), change.seqno.get())));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_every_node_has_the_same_feed_and_accepts_its_positions_across_epochs() {
     let mut cluster = Cluster::start(&TINY, &[]).await;
     fill(&cluster, 0..200).await;
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     fill(&cluster, 200..400).await;
     let mut resident = cluster.ro("resident", cluster.rw.address(), "tcp");
     resident.set("memory-quota", "off").start().await;
-    let all = read(&on(&cluster.rw).await, "", Beginning).await;
+    let all = read(&cluster.rw.reader().await, "", Beginning).await;
     assert_filled(&all, 0..400);
-    assert!(history(&cluster.rw).await.read_bytes > 1 << 20);
-    for client in [on(&cluster.rw).await, on(&resident).await] {
+    assert!(cluster.rw.history_status().await.read_bytes > 1 << 20);
+    for client in [cluster.rw.reader().await, resident.reader().await] {
         // Within a commit, at its end, and on both sides of the restart.
         for index in [2, 7, 799, 800, 1598, 1599] {
             assert!(read(&client, "", After(all[index].1.clone())).await == all[index + 1..], "{index}");
@@ -96,15 +56,14 @@ async fn o2_every_node_has_the_same_feed_and_accepts_its_positions_across_epochs
 async fn o3_a_consumer_may_truncate_what_it_has_processed_and_any_more_is_a_gap() {
     let mut cluster = Cluster::start(&[TINY[0], STATE_ONLY], &[]).await;
     fill(&cluster, 0..300).await;
-    let (client, shard) = (client(&cluster).await, name("b"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("b"));
     let position = After(read(&client, "b", Beginning).await.remove(50).1);
     client.truncate(&shard, seqno(51)).await.unwrap();
     let rest = read(&client, "b", position.clone()).await;
     assert_eq!((rest.len(), rest[249].0.kind, rest[249].0.seqno), (250, ChangeKind::Truncate, seqno(50)));
 
     client.truncate(&shard, seqno(52)).await.unwrap();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     let mut feed = client.feed("b", position, Strong);
     for _ in 0..2 {
         let Err(FeedError::Gap(gap)) = next(&mut feed).await else { panic!("the gap is not reported") };
@@ -127,8 +86,10 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
         ("evict-above", "1MiB"),
     ];
     let cluster = Cluster::start(&flags, &[]).await;
-    let (client, shards) =
-        (client(&cluster).await, Vec::from_iter((0..10_000).rev().map(|n| name(&format!("p/{n}")))));
+    let (client, shards) = (
+        cluster.unrecorded_client().await,
+        Vec::from_iter((0..10_000).rev().map(|n| name(&format!("p/{n}")))),
+    );
     let mut follower = client.feed("p/", Now, Strong);
     let start = After(next(&mut follower).await.unwrap().position);
     for (count, bytes) in [(10_000, 1), (3, 1 << 20), (10_000, 2)] {
@@ -156,7 +117,7 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
 async fn entries_from_before_the_upgrade_come_first_by_name() {
     let mut cluster = Cluster::start(&[("log-format-max", "2"), ("evict-above", "64KiB")], &["tcp"]).await;
     fill(&cluster, 0..100).await;
-    let client = on(&cluster.ros[0]).await;
+    let client = cluster.ros[0].reader().await;
     assert!(failure(&mut client.feed("", Beginning, Eventual)).await.is_upgrade_needed());
     cluster.rw.unset("log-format-max");
     cluster.crash_rw().await;
@@ -168,7 +129,7 @@ async fn entries_from_before_the_upgrade_come_first_by_name() {
     fill(&cluster, 100..110).await;
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 300).await;
     client.truncate(&name("b"), seqno(51)).await.unwrap();
-    let rw = on(&cluster.rw).await;
+    let rw = cluster.rw.reader().await;
     let rest = read(&rw, "", After(old[150].1.clone())).await;
     assert!(rest.iter().zip(&old[151..]).all(|(now, before)| now.0 == before.0));
     assert_filled(&rest[249..289], 100..110);

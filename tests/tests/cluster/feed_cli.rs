@@ -2,75 +2,34 @@
 
 use std::fs;
 use std::future::ready;
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, ChildStdout, Command, Stdio};
 
-use headwater_client::{Commit, Options};
-use headwater_tests::cluster::{Cluster, Node, connect, eventually, program};
-use rustix::process::{Pid, Signal, kill_process};
+use headwater_client::Commit;
+use headwater_tests::cluster::{Cluster, Node, eventually};
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, Output, Process, append_to, committed, seqno, shard as name,
+};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::commits::support::{append, client, committed, name, options, seqno};
-
-struct Running {
-    child: Child,
-    stdout: BufReader<ChildStdout>,
-}
-
-#[derive(Debug)]
-struct Ended {
-    code: i32,
-    stdout: String,
-    stderr: String,
-}
-
 /// Starts `headwater` beside the node's data directory.
-fn spawn(node: &Node, args: &str) -> Running {
-    let mut command = Command::new(program("headwater"));
-    command.args(["--deadline", "60s", "--nodes", node.address()]).args(args.split_whitespace());
-    command.current_dir(node.data_dir().parent().unwrap());
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    Running { stdout: BufReader::new(child.stdout.take().unwrap()), child }
+fn spawn(node: &Node, args: &str) -> Process {
+    node.cli(args).dir(node.data_dir().parent().unwrap()).spawn()
 }
 
-impl Running {
-    fn line(&mut self) -> String {
-        (&mut self.stdout).lines().next().unwrap().unwrap()
-    }
-
-    fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
-    }
-
-    fn finish(mut self) -> Ended {
-        let mut stdout = String::new();
-        self.stdout.read_to_string(&mut stdout).unwrap();
-        let output = self.child.wait_with_output().unwrap();
-        Ended {
-            code: output.status.code().unwrap(),
-            stdout,
-            stderr: String::from_utf8(output.stderr).unwrap(),
-        }
-    }
+/// The JSON lines of a command that has succeeded.
+#[track_caller]
+fn lines(ended: &Output) -> Vec<Value> {
+    assert_eq!(ended.code, 0, "{ended:?}");
+    ended.json_lines()
 }
 
-impl Ended {
-    #[track_caller]
-    fn lines(&self) -> Vec<Value> {
-        assert_eq!(self.code, 0, "{self:?}");
-        self.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-    }
-
-    /// The flag that text output gives for resuming.
-    fn resume(&self) -> &str {
-        self.stderr
-            .lines()
-            .find_map(|line| line.strip_prefix("headwater: continue with "))
-            .expect(&self.stderr)
-    }
+/// The flag that text output gives for resuming.
+fn resume_flag(ended: &Output) -> &str {
+    ended.stderr.lines().find_map(|line| line.strip_prefix("headwater: continue with ")).expect(&ended.stderr)
 }
 
-fn run(node: &Node, args: &str) -> Ended {
+fn run(node: &Node, args: &str) -> Output {
     spawn(node, args).finish()
 }
 
@@ -79,7 +38,7 @@ fn run(node: &Node, args: &str) -> Ended {
 fn feed(node: &Node, args: &str) -> Vec<Value> {
     let ended = run(node, &format!("feed --json {args}"));
     assert_eq!(ended.stderr, "");
-    ended.lines()
+    lines(&ended)
 }
 
 /// The error of a feed that prints no change.
@@ -106,10 +65,10 @@ fn summary(changes: &[Value]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_come_in_commit_order_and_every_line_resumes() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
     assert!(feed(rw, "").is_empty());
     for shards in [&["z"][..], &["a"], &["m"], &["z", "a", "m"], &["gone"]] {
-        append(&client, shards).await;
+        append_to(&client, shards).await;
     }
     committed(&client, Commit::new().delete(&name("gone")).append(&name("a"), vec![0xff, 0])).await;
     let all = feed(rw, "");
@@ -128,32 +87,32 @@ async fn changes_come_in_commit_order_and_every_line_resumes() {
             .unwrap()
             .retain(|key, _| !["kind", "shard", "ends_commit", "position"].contains(&&**key));
     }
-    assert_eq!(json!(of_a), run(rw, "scan a --json").lines()[0]["entries"]);
+    assert_eq!(json!(of_a), lines(&run(rw, "scan a --json"))[0]["entries"]);
 
     for (limit, count) in [(1, 1), (3, 3), (4, 6), (6, 6), (8, 8)] {
         assert_eq!(feed(rw, &format!("--follow --limit {limit}")), all[..count]);
         let text = run(rw, &format!("feed --limit {limit}"));
         assert_eq!(text.stdout.lines().count(), count);
-        assert_eq!(feed(rw, text.resume()), all[count..]);
+        assert_eq!(feed(rw, resume_flag(&text)), all[count..]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_starts_at_a_time_or_after_an_export() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
-    let empty = run(rw, "export empty --json").lines()[0]["lsn"].take();
-    append(&client, &["old"]).await;
-    let (export, now) = (run(rw, "export full --json").lines().remove(0), run(rw, "feed --since now"));
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let empty = lines(&run(rw, "export empty --json"))[0]["lsn"].take();
+    append_to(&client, &["old"]).await;
+    let (export, now) = (lines(&run(rw, "export full --json")).remove(0), run(rw, "feed --since now"));
     assert_eq!((&export["entries"], &*now.stdout), (&json!(1), ""));
-    append(&client, &["new"]).await;
+    append_to(&client, &["new"]).await;
     let all = feed(rw, "");
     assert_eq!(summary(&all), "append old 0; append new 0;");
     for (start, first) in [
         (&*format!("--after-lsn {empty}"), 0),
         (&format!("--after-lsn {}", export["lsn"]), 1),
         (&format!("--since {}", all[1]["time"].as_str().unwrap()), 1),
-        (now.resume(), 1),
+        (resume_flag(&now), 1),
         ("--since 1h", 0),
         ("--since 2200-01-01T00:00Z", 2),
     ] {
@@ -164,51 +123,52 @@ async fn it_starts_at_a_time_or_after_an_export() {
 #[tokio::test(flavor = "multi_thread")]
 async fn it_follows_until_a_signal_or_a_closed_pipe() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
-    append(&client, &["first"]).await;
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    append_to(&client, &["first"]).await;
     let mut feeds = ["", "--json", ""].map(|flag| spawn(rw, &format!("feed --follow {flag}")));
-    assert!(feeds.iter_mut().all(|feed| feed.line().contains("first")));
+    assert!(feeds.iter_mut().all(|feed| feed.line().unwrap().contains("first")));
     client.append(&name("two\nlines"), "\x1b[2J".into()).await.unwrap();
-    let [line, ..] = feeds.each_mut().map(Running::line);
+    let [line, ..] = feeds.each_mut().map(|feed| feed.line().unwrap());
     assert!(
         line.split_whitespace().skip(2).eq(["append", r"$'two\nlines'", "0", "4", "B", r"\x1b[2J"]),
         "{line}"
     );
 
-    let [text, json, Running { mut child, stdout }] = feeds;
-    drop(stdout);
-    assert!(eventually("it exits", || ready(child.try_wait().unwrap())).await.success());
+    let [text, json, mut closed] = feeds;
+    closed.close_stdout();
+    eventually("it exits", || ready(closed.has_exited().then_some(()))).await;
+    assert_eq!(closed.exit_code(), 0);
     let [text, _] = [text, json].map(|feed| {
-        feed.interrupt();
+        feed.signal(Signal::INT);
         let ended = feed.finish();
         assert_eq!((ended.code, &*ended.stdout), (130, ""));
         ended
     });
-    append(&client, &["last"]).await;
-    assert_eq!(summary(&feed(rw, text.resume())), "append last 0;");
+    append_to(&client, &["last"]).await;
+    assert_eq!(summary(&feed(rw, resume_flag(&text))), "append last 0;");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_signal_leaves_a_stalled_reader_with_whole_commits() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
     // Several batches, and more than a pipe holds.
     for _ in 0..300 {
-        append(&client, &["shard"; 13]).await;
+        append_to(&client, &["shard"; 13]).await;
     }
     let mut feeds = ["feed", "feed --json"].map(|args| spawn(rw, args));
     for feed in &mut feeds {
-        assert!(!feed.stdout.fill_buf().unwrap().is_empty());
-        feed.interrupt();
+        feed.wait_for_output();
+        feed.signal(Signal::INT);
     }
     let [text, json] = feeds.map(|mut feed| {
-        assert_eq!(feed.child.wait().unwrap().code(), Some(130));
+        assert_eq!(feed.exit_code(), 130);
         let ended = feed.finish();
         assert!(ended.stdout.ends_with('\n') && ended.stdout.lines().count().is_multiple_of(13));
         ended
     });
     assert_eq!(text.stderr, "headwater: interrupted\n", "its position is past the discarded lines");
-    let mut changes = Ended { code: 0, ..json }.lines();
+    let mut changes = json.json_lines();
     changes.extend(feed(rw, &after(changes.last().unwrap())));
     assert!(changes.iter().map(|change| change["seqno"].as_u64().unwrap()).eq(0..3900));
     assert_eq!(feed(rw, "--limit 3880"), changes[..3887]);
@@ -216,9 +176,9 @@ async fn a_signal_leaves_a_stalled_reader_with_whole_commits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_is_always_reported() {
-    let cluster = Cluster::start(&[crate::feed::STATE_ONLY], &[]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
-    append(&client, &["a", "a", "a", "b"]).await;
+    let cluster = Cluster::start(&[STATE_ONLY], &[]).await;
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    append_to(&client, &["a", "a", "a", "b"]).await;
     let start = after(&feed(rw, "")[0]);
     committed(&client, Commit::new().truncate(&name("a"), seqno(2)).delete(&name("b"))).await;
 
@@ -228,7 +188,7 @@ async fn a_gap_is_always_reported() {
     assert_eq!((&error["code"], &error["gap"]), (&json!("gap"), &gap));
     let skipped = run(rw, &format!("feed --json --skip-gaps {start}"));
     assert_eq!(serde_json::from_str::<Value>(&skipped.stderr).unwrap(), json!({ "gap": gap }));
-    let rest = skipped.lines();
+    let rest = lines(&skipped);
     assert_eq!(summary(&rest), "append a 2; truncate a 1, delete b 0;");
     assert_eq!(feed(rw, &after(&rest[0])), rest[1..], "the position remembers the skipped gap");
     for (flag, code, part) in [("", 1, "Pass --skip-gaps"), ("--skip-gaps", 0, "warning")] {
@@ -242,7 +202,7 @@ async fn a_gap_is_always_reported() {
 async fn invalid_arguments_are_usage_errors() {
     let cluster = Cluster::start(&[], &[]).await;
     let now = run(&cluster.rw, "feed");
-    let valid = now.resume();
+    let valid = resume_flag(&now);
     for (args, part) in [
         ("--after 272", "invalid feed position"),
         ("--after=", "invalid feed position"),
@@ -273,11 +233,8 @@ async fn a_user_sees_only_its_prefixes_also_in_gaps() {
         .set("users", path("users").display())
         .start()
         .await;
-    let (client, ann) = (
-        connect(Options { identity: rw.identity(), ..options(rw.address()) }).await,
-        "--user ann --secret-file ann",
-    );
-    append(&client, &["d/1", "a", "b", "b/1", "c/1"]).await;
+    let (client, ann) = (rw.unrecorded_client().await, "--user ann --secret-file ann");
+    append_to(&client, &["d/1", "a", "b", "b/1", "c/1"]).await;
     let own = feed(&rw, ann);
     assert_eq!(summary(&own), "append d/1 0, append b/1 0;");
     assert_eq!(summary(&feed(&rw, &format!("b {ann}"))), "append b/1 0;");
@@ -292,9 +249,9 @@ async fn a_user_sees_only_its_prefixes_also_in_gaps() {
     assert_eq!(error(&rw, &resume)["gap"], gap);
 
     let mut follower = spawn(&rw, &format!("feed --json --follow --skip-gaps --limit 2 {resume}"));
-    assert!(follower.line().contains("delete"));
-    append(&client, &["a", "d/2", "e"]).await;
-    assert_eq!(summary(&follower.finish().lines()), "append d/2 0;");
+    assert!(follower.line().unwrap().contains("delete"));
+    append_to(&client, &["a", "d/2", "e"]).await;
+    assert_eq!(summary(&lines(&follower.finish())), "append d/2 0;");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,15 +259,15 @@ async fn a_restored_cluster_refuses_a_position_but_continues_after_its_lsn() {
     let archive = tempfile::tempdir().unwrap();
     let archive = archive.path().to_str().unwrap();
     let cluster = Cluster::start(&[("archive", archive), ("archive-every", "50ms")], &[]).await;
-    let (client, rw) = (client(&cluster).await, &cluster.rw);
-    let (first, _) = (append(&client, &["gone"]).await, append(&client, &["z"]).await);
+    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let (first, _) = (append_to(&client, &["gone"]).await, append_to(&client, &["z"]).await);
     let start = after(&feed(rw, "")[0]);
     let end = committed(&client, Commit::new().delete(&name("gone"))).await;
-    rw.until("the log is archived", |status| status.positions.archived >= Some(end)).await;
+    rw.until_archived(end).await;
     assert_eq!(run(rw, &format!("restore {archive} --to restored")).code, 0);
     let mut restored = Node::rw(cluster.dir.path(), "restored");
     restored.start().await;
-    append(&connect(options(restored.address())).await, &["a"]).await;
+    append_to(&restored.unrecorded_client().await, &["a"]).await;
 
     let error = error(&restored, &format!("{start} --skip-gaps"));
     assert_eq!(error["code"], "history-changed");

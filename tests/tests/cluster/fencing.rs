@@ -6,32 +6,27 @@ use std::time::{Duration, Instant};
 use headwater_client::{Cas, ClientError, Promotion, PromotionError, Truncated};
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
 use headwater_tests::history::{Client, Connection};
+use headwater_tests::internal::{ClusterExt, NodeExt, seqno, shard};
 use headwater_tests::promotion::{assert_not_promoted, promote};
-
-use crate::support::{load, seqno};
 
 /// The deadline of a read or write that must time out.
 const SHORT: Duration = Duration::from_millis(800);
-
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
 
 async fn head(
     node: &Connection,
     consistency: Consistency,
     deadline: Duration,
 ) -> Result<Option<u64>, ClientError> {
-    let head = node.head(&shard(), consistency, deadline).await?;
+    let head = node.head(&shard("s"), consistency, deadline).await?;
     Ok(head.entry.map(|entry| entry.seqno.get()))
 }
 
 /// Asserts that a strong read returns seqno `n` as the head. It retries until the node can serve it.
 async fn assert_head(node: &Node, n: u64) {
-    let head = node.client(PATIENCE).await.head(&shard(), Consistency::Strong).await.unwrap();
+    let head = node.client(PATIENCE).await.head(&shard("s"), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.map(|entry| entry.seqno), Some(seqno(n)), "{}", node.name());
 }
 
@@ -40,11 +35,11 @@ async fn compare_and_set(
     expected: Option<u64>,
     deadline: Duration,
 ) -> Result<Cas, ClientError> {
-    node.compare_and_set(&shard(), expected.map(seqno), "old".into(), deadline).await
+    node.compare_and_set(&shard("s"), expected.map(seqno), "old".into(), deadline).await
 }
 
 async fn truncate(node: &Connection, cut: u64) -> Result<Truncated, ClientError> {
-    node.truncate(&shard(), seqno(cut), PATIENCE).await
+    node.truncate(&shard("s"), seqno(cut), PATIENCE).await
 }
 
 /// The RW is paused, and another node is promoted and commits a write. When the previous RW resumes, it does
@@ -54,7 +49,7 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
     let flags = [("commit", "received 2"), ("lease", "300ms")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
     let client = cluster.client().await;
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     assert_head(&cluster.rw, 0).await;
     let before = cluster.rw.connect().await;
 
@@ -62,7 +57,7 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
     // No `force` is needed: a promotion quorum fences the RW even if it is still alive.
     let promoted = promote(&client, &Promotion::default()).await;
     assert!(promoted.result().fenced && !promoted.result().whole, "{promoted:?}");
-    client.append(&shard(), "one".into()).await.unwrap();
+    client.append(&shard("s"), "one".into()).await.unwrap();
     let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
     // Otherwise the new RW would notify the previous one.
     next.pause();
@@ -116,14 +111,13 @@ async fn an_rw_unaware_of_its_successor_serves_no_stale_read() {
 async fn waiting_writes_do_not_block_a_superseded_rw() {
     let flags = [("commit", "received 2")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
-    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), "zero".into()).await.unwrap();
     cluster.ros.iter_mut().for_each(Node::kill);
     let before = cluster.rw.connect().await;
     let an_hour = Duration::from_secs(3600);
-    let write =
-        tokio::spawn(
-            async move { before.compare_and_set(&shard(), Some(seqno(0)), "old".into(), an_hour).await },
-        );
+    let write = tokio::spawn(async move {
+        before.compare_and_set(&shard("s"), Some(seqno(0)), "old".into(), an_hour).await
+    });
     let waits = |status: &NodeStatus| status.positions.flushed > status.positions.visible;
     cluster.rw.until("the write waits", waits).await;
     cluster.rw.pause();
@@ -146,14 +140,13 @@ async fn waiting_writes_do_not_block_a_superseded_rw() {
 async fn an_ro_hides_writes_that_lack_their_commit_quorum() {
     let flags = [("commit", "received 2")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
-    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), "zero".into()).await.unwrap();
     cluster.ros[1].kill();
     cluster.ros[2].kill();
     let unknown = compare_and_set(&cluster.rw.connect().await, Some(0), SHORT).await.unwrap_err();
     assert_eq!(unknown.kind(), ErrorKind::Indeterminate, "{unknown}");
     cluster.rw.until("it is in its log", |rw| rw.positions.flushed > rw.positions.visible).await;
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     let end = cluster.rw.status().await.positions.appended;
     cluster.ros[0].until("it has the log", |status| status.positions.received >= end).await;
     let left = cluster.ros[0].connect().await;
@@ -170,7 +163,7 @@ async fn an_ro_of_a_superseded_rw_serves_no_stale_read() {
     let flags = [("commit", "received 2"), ("lease", "300ms")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "shm", "shm", "shm"]).await;
     let client = cluster.client().await;
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     let left = &cluster.ros[3];
     left.until("it has the write", |status| status.entries == 1).await;
     let connection = left.connect().await;
@@ -178,7 +171,7 @@ async fn an_ro_of_a_superseded_rw_serves_no_stale_read() {
     left.pause();
     let promoted = promote(&client, &Promotion::default()).await;
     assert!(promoted.result().pledged == 3 && promoted.result().fenced, "{promoted:?}");
-    client.append(&shard(), "one".into()).await.unwrap();
+    client.append(&shard("s"), "one".into()).await.unwrap();
     let next = cluster.ros.iter().find(|ro| ro.name() == promoted.name).unwrap();
     next.pause();
     cluster.rw.resume();
@@ -199,7 +192,7 @@ async fn an_ro_of_a_superseded_rw_serves_no_stale_read() {
 async fn the_history_is_linearizable_whenever_a_superseded_rw_resumes() {
     let flags = [("commit", "received 2")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
-    let load = load(&cluster, 100).await;
+    let load = cluster.failover_load(100).await;
     let all: Vec<_> = cluster.nodes().collect();
     let client = cluster.client().await;
     let mut rw = 0;
@@ -237,7 +230,7 @@ async fn the_history_is_linearizable_whenever_a_superseded_rw_resumes() {
 async fn an_idle_rw_keeps_its_quorum_lease() {
     let check = async |mode: &str, transports: &[&str]| {
         let cluster = Cluster::start_of_equals(&[("commit", mode), ("lease", "5s")], transports).await;
-        cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+        cluster.client().await.append(&shard("s"), "zero".into()).await.unwrap();
         cluster.all_attached().await;
         let (rw, began) = (cluster.rw.connect().await, Instant::now());
         while began.elapsed() < Duration::from_secs(15) {
@@ -255,7 +248,7 @@ async fn an_idle_rw_keeps_its_quorum_lease() {
 async fn strong_reads_fail_until_enough_ros_return() {
     let flags = [("commit", "received 2")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
-    cluster.client().await.append(&shard(), "zero".into()).await.unwrap();
+    cluster.client().await.append(&shard("s"), "zero".into()).await.unwrap();
     cluster.ros[1].until("it has the write", |status| status.entries == 1).await;
     let (rw, ro) = (cluster.rw.connect().await, cluster.ros[1].connect().await);
     for _ in 0..2 {
@@ -280,7 +273,7 @@ async fn strong_reads_fail_until_enough_ros_return() {
             assert_head(node, 0).await;
         }
         let client = cluster.rw.client(PATIENCE).await;
-        let mismatch = client.compare_and_set(&shard(), None, "old".into()).await.unwrap();
+        let mismatch = client.compare_and_set(&shard("s"), None, "old".into()).await.unwrap();
         assert!(matches!(mismatch, Cas::Mismatch { .. }), "{mismatch:?}");
     }
 }
@@ -323,14 +316,14 @@ async fn a_promotion_that_would_lose_an_acknowledged_write_is_refused() {
     let flags = [("commit", "received 1")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
     let client = cluster.client().await;
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     for ro in &cluster.ros {
         ro.until("it has the write", |status| status.entries == 1).await;
     }
     // Not paused: the write would still reach their ring or socket.
     cluster.ros[0].kill();
     cluster.ros[1].kill();
-    let (_, one) = client.append(&shard(), "one".into()).await.unwrap();
+    let (_, one) = client.append(&shard("s"), "one".into()).await.unwrap();
     cluster.rw.on_an_ros_disk(one).await;
     cluster.rw.kill();
     cluster.ros[2].kill();
@@ -341,8 +334,7 @@ async fn a_promotion_that_would_lose_an_acknowledged_write_is_refused() {
     assert_eq!(cluster.ros[0].status().await.pledged, Epoch::NONE, "nobody was asked");
 
     // The RO still knows the commit mode and the members after a restart.
-    cluster.ros[0].kill();
-    cluster.ros[0].start().await;
+    cluster.ros[0].restart().await;
     assert_eq!(cluster.ros[0].status().await.commit, Some(CommitMode::Received(1)));
     assert_misses(&client, 3, 3, &cluster.ros[2]).await;
 
@@ -363,7 +355,7 @@ async fn a_forced_promotion_uses_any_reachable_node() {
     let flags = [("commit", "received 1")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
     let client = cluster.client().await;
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     cluster.ros[0].until("it has the write", |status| status.entries == 1).await;
     cluster.rw.kill();
     cluster.ros[1].kill();
@@ -372,7 +364,7 @@ async fn a_forced_promotion_uses_any_reachable_node() {
     assert_eq!(promoted.name, "ro0");
     assert!(!promoted.result().fenced, "{promoted:?}");
     cluster.ros[1].start().await;
-    client.append(&shard(), "one".into()).await.unwrap();
+    client.append(&shard("s"), "one".into()).await.unwrap();
 }
 
 /// One of three ROs cannot persist its promise. The other two are released from theirs, and follow the RW
@@ -382,7 +374,7 @@ async fn ros_follow_the_rw_again_after_an_aborted_promotion() {
     let flags = [("commit", "received 1")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp", "shm"]).await;
     let client = cluster.client().await;
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     // A directory in place of the state file makes the write fail.
     let obstacle = cluster.ros[2].data_dir().join("state-a");
     std::fs::remove_file(&obstacle).and_then(|()| std::fs::create_dir(&obstacle)).unwrap();
@@ -398,7 +390,7 @@ async fn ros_follow_the_rw_again_after_an_aborted_promotion() {
     for ro in &cluster.ros[..2] {
         assert!(ro.log().contains("promise released"), "{} was asked", ro.name());
     }
-    client.append(&shard(), "one".into()).await.unwrap();
+    client.append(&shard("s"), "one".into()).await.unwrap();
     for node in cluster.nodes() {
         assert_head(node, 1).await;
     }
@@ -443,8 +435,7 @@ async fn a_promise_is_released_only_by_its_own_attempt_and_is_not_repeated() {
     // switchover.
     order(ro, Order::Pledge(pledge(4, 4))).await.unwrap();
     let ro = &mut cluster.ros[0];
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     order(ro, Order::Release(pledge(4, 4))).await.unwrap_err();
     assert_eq!(ro.status().await.pledged, Epoch::new(4));
     let handed_over = Promotion { in_order: true, ..Promotion::default() };
@@ -458,13 +449,13 @@ async fn a_promise_is_released_only_by_its_own_attempt_and_is_not_repeated() {
 async fn a_client_of_a_superseded_rw_moves_to_the_new_rw() {
     let cluster = Cluster::start_of_equals(&[("commit", "received 2")], &["shm", "tcp", "shm"]).await;
     let (client, other) = (cluster.client().await, cluster.client().await);
-    client.append(&shard(), "zero".into()).await.unwrap();
+    client.append(&shard("s"), "zero".into()).await.unwrap();
     cluster.rw.pause();
     let promoted = promote(&other, &Promotion::default()).await;
-    other.append(&shard(), "one".into()).await.unwrap();
+    other.append(&shard("s"), "one".into()).await.unwrap();
     let stale = tokio::spawn({
         let client = client.clone();
-        async move { client.compare_and_set(&shard(), None, "x".into()).await }
+        async move { client.compare_and_set(&shard("s"), None, "x".into()).await }
     });
     cluster.rw.resume();
     let mismatch = stale.await.unwrap().unwrap();

@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_client::{Cas, ClientError};
+use headwater_client::ClientError;
 use headwater_protocol::{Consistency, Seqno, Served, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, assert_rejected_as_behind};
 use headwater_tests::history::Connection;
+use headwater_tests::internal::{append_after, shard};
 use headwater_tests::proxy::{Mode, Proxy};
-
-use crate::support::shard;
 
 const WRITERS: usize = 4;
 const WRITES: u64 = 60;
@@ -18,10 +17,8 @@ const WRITES: u64 = 60;
 async fn append(rw: &Connection, shard: &ShardName, expected: Option<Seqno>) -> (Seqno, Bytes) {
     let next = expected.map_or(0, |expected| expected.get() + 1);
     let data = Bytes::from(format!("{shard}/{next}"));
-    match rw.compare_and_set(shard, expected, data.clone(), PATIENCE).await.unwrap() {
-        Cas::Committed(seqno, _) => (seqno, data),
-        other => panic!("nobody else writes {shard}: {other:?}"),
-    }
+    let (seqno, _) = append_after(rw, shard, expected, data.clone()).await;
+    (seqno, data)
 }
 
 /// After each acknowledgement, each writer reads its shard from every RO, with a head and a scan. Other

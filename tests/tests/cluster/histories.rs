@@ -10,17 +10,15 @@ use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, Lsn};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{ClusterExt, NodeExt, files_in, shard, start_lsn};
 use headwater_tests::promotion::promote;
 use headwater_tests::proxy::Mode;
-
-use crate::support::{assert_equal, shard};
 
 /// The size of a segment file's header.
 const HEADER_BYTES: u64 = 4096;
 
 fn newest_segment(data_dir: &Path) -> PathBuf {
-    let files = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().path());
-    let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "wal"));
+    let segments = files_in(data_dir, "wal").into_iter();
     let used = segments
         .filter(|path| fs::read(path).unwrap()[HEADER_BYTES as usize..].iter().any(|byte| *byte != 0));
     used.max().unwrap()
@@ -29,7 +27,7 @@ fn newest_segment(data_dir: &Path) -> PathBuf {
 /// Erases the log from `lsn` on, like a crash with `fsync` off or with a disk that ignores flushes.
 fn erase_log_from(node: &Node, lsn: Lsn) {
     let segment = newest_segment(&node.data_dir());
-    let first: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    let first: u64 = start_lsn(&segment);
     let at = HEADER_BYTES + (lsn.get() - first);
     let bytes = fs::metadata(&segment).unwrap().len() - at;
     let file = File::options().write(true).open(&segment).unwrap();
@@ -64,7 +62,7 @@ async fn an_ro_ahead_of_a_restarted_rw_is_quarantined_and_rebuilt() {
         ro.attached().await;
         assert!(quarantine(ro, "diverged"), "what it had is kept for people");
     }
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
     let gone =
         cluster.ros[0].connect().await.head(&shard("lost"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(gone.entry, None);
@@ -88,8 +86,7 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     // It also stays unapplied after the RO restarts from its own disk.
     let received = cluster.ros[0].status().await.positions.received;
     cluster.rw.on_an_ros_disk(received.unwrap()).await;
-    cluster.ros[0].kill();
-    cluster.ros[0].start().await;
+    cluster.ros[0].restart().await;
     let status = cluster.ros[0].status().await;
     assert!(status.positions.applied <= Some(kept) && status.positions.received == received, "{status:?}");
     cluster.rw.kill();
@@ -100,7 +97,7 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
     cluster.all_attached().await;
     assert!(!quarantine(&cluster.ros[0], "diverged"));
     cluster.rw.client(PATIENCE).await.append(&shard("other"), "three".into()).await.unwrap();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
     let gone =
         cluster.ros[0].connect().await.head(&shard("waits"), Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(gone.entry, None, "it was acknowledged to nobody, and nobody has it");
@@ -183,7 +180,7 @@ async fn the_unflushed_end_of_an_ros_log_survives_the_crash_of_all() {
     promote(&client, &Promotion::default()).await;
     assert_eq!(cluster.ros[0].status().await.role, Role::Rw);
     // It keeps `flushed 1` (F21), and has no RO.
-    assert_eq!(crate::commits::support::cli(cluster.ros[0].address(), "commit-mode local").await.0, 0);
+    assert_eq!(cluster.ros[0].cli("commit-mode local").json().await.0, 0);
     let head =
         cluster.ros[0].connect().await.head(&shard("s"), Consistency::Eventual, PATIENCE).await.unwrap();
     assert_eq!(&head.entry.unwrap().data[..], b"one");
@@ -214,7 +211,7 @@ async fn an_ro_with_corrupt_files_resynchronizes() {
         ro.start().await;
         ro.attached().await;
         ro.until("it has everything again", |status| status.positions.applied >= Some(last)).await;
-        assert_equal(&cluster).await;
+        cluster.assert_equal().await;
     }
     assert!(cluster.ros[0].data_dir().join("damaged-4").is_dir());
 }

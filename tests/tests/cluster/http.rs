@@ -6,23 +6,9 @@ use std::process::{Command, Stdio};
 use bytes::{Bytes, BytesMut};
 use headwater_protocol::ShardName;
 use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
+use headwater_tests::internal::{NodeExt, http_get};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// Sends a GET request with the additional `header`, and returns the status and the body.
-pub(crate) async fn get(node: &str, path: &str, header: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(node).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n{header}\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
-}
-
-pub(crate) async fn http_address(node: &Node) -> String {
-    node.status().await.doors.http.unwrap()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
@@ -31,13 +17,13 @@ async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let shard = ShardName::new("a").unwrap();
     cluster.client().await.compare_and_set(&shard, None, Bytes::from("x")).await.unwrap();
-    let (rw, ro) = (http_address(&cluster.rw).await, http_address(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.http_address().await, cluster.ros[0].http_address().await);
 
     for node in [&rw, &ro] {
-        assert_eq!(get(node, "/readyz", "").await, (200, "ready\n".into()));
-        assert_eq!(get(node, "/livez", "").await, (200, "alive\n".into()));
+        assert_eq!(http_get(node, "/readyz", "").await, (200, "ready\n".into()));
+        assert_eq!(http_get(node, "/livez", "").await, (200, "alive\n".into()));
     }
-    let (_, metrics) = get(&rw, "/metrics", "").await;
+    let (_, metrics) = http_get(&rw, "/metrics", "").await;
     let counts =
         format!("headwater_replica_counts{{replica=\"ro0\",address=\"{}\"}} 1", cluster.ros[0].address());
     for line in [
@@ -52,13 +38,13 @@ async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
 
     cluster.rw.kill();
     let why = eventually("the RO is not ready any more", async || {
-        let (status, why) = get(&ro, "/readyz", "").await;
+        let (status, why) = http_get(&ro, "/readyz", "").await;
         (status == 503).then_some(why)
     });
     let why = why.await;
     assert!(why.starts_with("not ready: ") && why.lines().count() == 1, "{why}");
-    assert_eq!(get(&ro, "/livez", "").await.0, 200);
-    let (_, metrics) = get(&ro, "/metrics", "").await;
+    assert_eq!(http_get(&ro, "/livez", "").await.0, 200);
+    let (_, metrics) = http_get(&ro, "/metrics", "").await;
     assert!(metrics.lines().any(|line| line == "headwater_upstream_connected 0"), "{metrics}");
 }
 
@@ -79,19 +65,18 @@ async fn an_unauthenticated_client_sees_only_readiness() {
         // node:0123456789abcdef
         ("Authorization: Basic bm9kZTowMTIzNDU2Nzg5YWJjZGVm\r\n", 200),
     ] {
-        assert_eq!(get(&address, "/metrics", header).await.0, status, "{header}");
+        assert_eq!(http_get(&address, "/metrics", header).await.0, status, "{header}");
     }
     for path in ["/livez", "/readyz"] {
-        assert_eq!(get(&address, path, "").await.0, 200, "{path}");
+        assert_eq!(http_get(&address, path, "").await.0, 200, "{path}");
     }
-    rw.terminate();
-    assert!(rw.exited().await.success());
+    rw.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_event_stream_shows_all_nodes_and_does_not_delay_shutdown() {
     let mut cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
-    let mut stream = TcpStream::connect(http_address(&cluster.ros[0]).await).await.unwrap();
+    let mut stream = TcpStream::connect(cluster.ros[0].http_address().await).await.unwrap();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: here\r\n\r\n").await.unwrap();
     let mut seen = BytesMut::new();
     for name in ["\"name\":\"rw\"", "\"name\":\"ro0\""] {
@@ -99,8 +84,7 @@ async fn the_event_stream_shows_all_nodes_and_does_not_delay_shutdown() {
             assert!(stream.read_buf(&mut seen).await.unwrap() > 0, "{seen:?}");
         }
     }
-    cluster.ros[0].terminate();
-    assert!(cluster.ros[0].exited().await.success());
+    cluster.ros[0].shut_down().await;
 }
 
 /// Runs `promtool` with `input` on its standard input.
@@ -121,14 +105,14 @@ fn promtool(args: &[&str], input: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_accepts_the_metrics_and_alerts() {
     let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
-    let _replica = crate::cli::embed(&cluster.rw, "an application").await;
-    let rw = http_address(&cluster.rw).await;
+    let _replica = crate::fixtures::embedded::embed(&cluster.rw, "an application").await;
+    let rw = cluster.rw.http_address().await;
     eventually("the embedded replica is counted", async || {
-        get(&rw, "/metrics", "").await.1.contains("\nheadwater_embedded_replicas 1\n").then_some(())
+        http_get(&rw, "/metrics", "").await.1.contains("\nheadwater_embedded_replicas 1\n").then_some(())
     })
     .await;
     for node in cluster.nodes() {
-        let (_, metrics) = get(&http_address(node).await, "/metrics", "").await;
+        let (_, metrics) = http_get(&node.http_address().await, "/metrics", "").await;
         assert!(!metrics.contains("an application"), "{metrics}");
         promtool(&["check", "metrics"], &metrics);
     }

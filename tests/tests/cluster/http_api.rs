@@ -5,17 +5,14 @@ mod faults;
 mod keys;
 mod operations;
 mod streams;
-pub(crate) mod support;
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_tests::cluster::{Cluster, eventually};
+use headwater_tests::internal::flags::API;
 use headwater_tests::promotion::hand_over;
 use serde_json::{Value, json};
-
-use crate::commits::support::{client, contents};
-use support::{API, Http};
 
 /// An RW and `ros` ROs, all with the API and these flags.
 async fn cluster(flags: &[(&'static str, &str)], ros: usize) -> Cluster {

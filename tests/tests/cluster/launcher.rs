@@ -5,6 +5,7 @@ use std::path::Path;
 use headwater_client::Connection;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{LocalCluster, PATIENCE};
+use headwater_tests::internal::NodeExt;
 
 #[tokio::test]
 async fn a_local_cluster_serves_and_leaves_nothing_behind() {
@@ -14,7 +15,7 @@ async fn a_local_cluster_serves_and_leaves_nothing_behind() {
     let rw = Connection::open(cluster.rw().node.address(), PATIENCE).await.unwrap();
     rw.compare_and_set(&shard, None, "one".into(), PATIENCE).await.unwrap();
     for ro in cluster.ros() {
-        let ro = Connection::open(ro.node.address(), PATIENCE).await.unwrap();
+        let ro = ro.node.direct().await;
         assert_eq!(ro.head(&shard, Consistency::Strong, PATIENCE).await.unwrap().entry.unwrap().data, "one");
     }
     let pids: Vec<_> = cluster.members().iter().map(|member| member.node.pid()).collect();

@@ -2,33 +2,25 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 
-use headwater_client::{ClientError, Commit, Consistency, EntryMeta, Lsn, Promotion, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_client::{ClientError, Commit, Consistency, EntryMeta, Lsn, Promotion, Seqno};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::internal::{NodeExt, cli, shard};
 use headwater_tests::promotion::promote;
 use serde_json::{Value, json};
 
 const PIN: &str = "log-format-max";
 const FIRST_SEGMENT: &str = "00000000000000000000.wal";
 
-fn shard() -> ShardName {
-    ShardName::new("s").unwrap()
-}
-
-fn headwater(args: &[&str]) -> (i32, Value) {
-    let output = Command::new(program("headwater")).arg("--json").args(args).output().unwrap();
-    (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap())
-}
-
 fn upgrade(node: &Node) -> (i32, Value) {
-    headwater(&["--deadline", "60s", "--nodes", node.address(), "upgrade-format"])
+    let output = node.cli("upgrade-format --json").run_blocking();
+    (output.code, output.json())
 }
 
 async fn metas(node: &Node) -> Vec<Option<EntryMeta>> {
     let connection = node.open(PATIENCE).await.unwrap();
     connection
-        .scan_with_meta(&shard(), Seqno::ZERO, 10_000, Consistency::Strong, PATIENCE)
+        .scan_with_meta(&shard("s"), Seqno::ZERO, 10_000, Consistency::Strong, PATIENCE)
         .await
         .unwrap()
         .metas
@@ -36,7 +28,7 @@ async fn metas(node: &Node) -> Vec<Option<EntryMeta>> {
 
 /// Commits two entries.
 async fn write(rw: &Node) -> Result<Lsn, ClientError> {
-    let commit = Commit::new().append(&shard(), vec![0; 4000]).append(&shard(), "");
+    let commit = Commit::new().append(&shard("s"), vec![0; 4000]).append(&shard("s"), "");
     Ok(rw.open(PATIENCE).await?.commit(&commit, PATIENCE).await?.lsn())
 }
 
@@ -145,10 +137,9 @@ async fn w11_metadata_survives_restarts_rebuilds_failovers_and_restores() {
 
     cluster.rw.on_an_ros_disk(last).await;
     cluster.ros[0].kill();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     assert_eq!(metas(&cluster.rw).await, expected);
-    cluster.rw.until("the log is archived", |status| status.positions.archived >= Some(last)).await;
+    cluster.rw.until_archived(last).await;
     cluster.rw.kill();
     cluster.ros[0].start().await;
     promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
@@ -157,7 +148,7 @@ async fn w11_metadata_survives_restarts_rebuilds_failovers_and_restores() {
     for (lsn, entries, format) in [(before, 2, 2), (lsns[0], 4, 4), (last, expected.len(), 4)] {
         let mut node = Node::rw(cluster.dir.path(), &format!("restored-{lsn}"));
         let (lsn, to) = (lsn.to_string(), node.data_dir());
-        assert_eq!(headwater(&["restore", archive, "--lsn", &lsn, "--to", to.to_str().unwrap()]).0, 0);
+        cli(&["restore", archive, "--lsn", &lsn, "--to"]).arg(&to).expect_json(0).await;
         assert_eq!(bars_older_releases(&node), format == 4);
         node.start().await;
         assert_eq!(metas(&node).await, expected[..entries]);

@@ -17,11 +17,13 @@ use headwater_protocol::status::Role;
 use headwater_tests::batch::{Batch, BatchClient, BatchError, Endpoint, Pauses};
 use headwater_tests::cluster::{Node, PATIENCE, eventually, free_port};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{NodeExt, with_stacks};
 use tokio::sync::watch;
 
-use crate::memory::{limit, sized, with_stacks};
 use clients::{Client, Outcome};
 use jobs::Write;
+
+use crate::fixtures::memory::sized;
 
 const SEEDS: Range<u64> = 0..1;
 const EXTRA_CLIENTS: usize = 60;
@@ -50,7 +52,7 @@ async fn start(dir: &Path, etcd: &Etcd, rw: Option<&Node>) -> (Node, Target) {
         Some(rw) => ("ro", "ro-node", Node::ro(dir, "ro", rw.address(), "tcp")),
     };
     let (mut node, sql) = (sized(node), format!("127.0.0.1:{}", free_port()));
-    limit(&mut node, program, 'd', with_stacks(LIMIT_MIB));
+    node.limit_memory(program, 'd', with_stacks(LIMIT_MIB));
     node.set("etcd", etcd.endpoint()).set("etcd-ttl", "30s").set("deadline", "60s").set("pg-listen", &sql);
     node.start().await;
     let native = node.address().into();
@@ -117,7 +119,7 @@ async fn run(seed: u64, extra_clients: usize) {
         // The remaining connection is the one that requests the status.
         let is_freed = async || (node.report().await.memory?.client_bytes <= CONNECTION_BYTES).then_some(());
         eventually("the clients' memory is freed", is_freed).await;
-        let connection = Connection::open(node.address(), PATIENCE).await.unwrap();
+        let connection = node.direct().await;
         for (client, outcome) in crowd.iter().zip(&outcomes) {
             if let Some(write) = &client.job.write {
                 assert_atomic(&connection, write, outcome).await;

@@ -8,10 +8,10 @@ use std::process::Command;
 use std::{env, fs};
 
 use headwater_client::ShardName;
-use headwater_tests::cluster::{Cluster, program};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{NodeExt, cli, http_get};
 use serde_json::Value;
-
-use crate::http::{get, http_address};
 
 /// Returns the output of a command that must succeed.
 fn run(command: &mut Command) -> String {
@@ -31,8 +31,7 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
 
     let (secret_file, users) = (path("secret"), path("users.toml"));
     fs::write(&secret_file, "the secret of the test cluster").unwrap();
-    let secret =
-        run(Command::new(program("headwater")).args(["user", "ann", "--role", "admin", "--file", &users]));
+    let secret = run(&mut cli("user ann --role admin --file").arg(&users).into_command());
     let flags = [
         ("http-listen", "127.0.0.1:0"),
         ("http-api", "on"),
@@ -45,11 +44,11 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let example = ShardName::new("orders-1").unwrap();
     cluster.client().await.append(&example, "placed".into()).await.unwrap();
-    let ro = http_address(&cluster.ros[0]).await;
+    let ro = cluster.ros[0].http_address().await;
 
     // Given a URL, Schemathesis would skip the operation that serves the document.
     let (_, document) =
-        get(&ro, "/v1/openapi.json", &format!("Authorization: Bearer ann:{secret}\r\n")).await;
+        http_get(&ro, "/v1/openapi.json", &format!("Authorization: Bearer ann:{secret}\r\n")).await;
     fs::write(path("openapi.json"), &document).unwrap();
     let report = run(Command::new("python3")
         .args(["-B", "-m", "schemathesis.cli", "--config-file"])
@@ -75,10 +74,10 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
 async fn generated_typescript_and_python_clients_have_types_and_work() {
     let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("api-generators");
     assert!(installed.exists(), "the generators are missing: run scripts/install-deps --schemathesis");
-    let cluster = Cluster::start(&crate::http_api::support::API, &[]).await;
-    let (dir, address) = (tempfile::tempdir().unwrap(), http_address(&cluster.rw).await);
+    let cluster = Cluster::start(&API, &[]).await;
+    let (dir, address) = (tempfile::tempdir().unwrap(), cluster.rw.http_address().await);
     for (name, text) in [
-        ("openapi.json", &*get(&address, "/v1/openapi.json", "").await.1),
+        ("openapi.json", &*http_get(&address, "/v1/openapi.json", "").await.1),
         ("app.mts", include_str!("openapi/app.mts")),
         ("app.py", include_str!("openapi/app.py")),
         ("settings.json", r#"{"post_hooks": []}"#),

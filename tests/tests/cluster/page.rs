@@ -6,30 +6,19 @@ mod origins;
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use headwater_client::{Client, Options};
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::browser::Browser;
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, program};
+use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::{NodeExt, cli};
 use headwater_tests::proxy::{Mode, Proxy};
-
-use crate::http::http_address;
-use crate::support::shard;
 
 const API: [(&str, &str); 2] = [("http-listen", "127.0.0.1:0"), ("http-api", "on")];
 
-async fn client(node: &Node) -> Client {
-    let (nodes, identity) = (vec![node.address().into()], node.identity());
-    connect(Options { nodes, identity, deadline: PATIENCE, ..Options::default() }).await
-}
-
 /// Starts an RW with the API and one user, who has the prefix `own/`. Also returns the user's `NAME:SECRET`.
 async fn with_user(dir: &Path, role: &str) -> (Node, String) {
-    let arguments = ["--json", "user", "viewer", "--role", role, "--shards", "own/"];
-    let output = Command::new(program("headwater")).args(arguments).output().unwrap();
-    let user: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let user = cli(&["user", "viewer", "--role", role, "--shards", "own/"]).expect_json(0).await;
     let mut node = Node::rw(dir, "rw");
     for (flag, text) in
         [("users", user["entry"].as_str().unwrap()), ("secret-file", "the secret of the nodes")]
@@ -50,7 +39,7 @@ async fn picture(browser: &mut Browser, name: &str, seconds: u64) {
 }
 
 async fn page(node: &Node) -> Browser {
-    Browser::open(&format!("http://{}/", http_address(node).await))
+    Browser::open(&format!("http://{}/", node.http_address().await))
 }
 
 fn assert_fits_a_phone(browser: &mut Browser) {
@@ -69,10 +58,7 @@ async fn the_page_shows_each_problem_and_its_node() {
     let mut cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
     let network = Proxy::start(cluster.rw.address()).await;
     let mut far = cluster.ro("ro1", network.address(), "tcp");
-    for (flag, value) in flags {
-        far.set(flag, value);
-    }
-    far.start().await;
+    far.set_flags(&flags).start().await;
     far.attached().await;
 
     let mut load = cluster.load(8);
@@ -193,7 +179,7 @@ async fn the_page_lists_embedded_replicas() {
     let flags =
         [("http-listen", "127.0.0.1:0"), ("embedded-read-leases", "on"), ("read-lease-duration", "10s")];
     let cluster = Cluster::start(&flags, &[]).await;
-    let replica = crate::cli::embed(&cluster.rw, "<b>\n\u{202e}").await;
+    let replica = crate::fixtures::embedded::embed(&cluster.rw, "<b>\n\u{202e}").await;
     let mut browser = page(&cluster.rw).await;
     browser.until(&format!("!byId('embedded').hidden && {CELLS}[3].textContent === 'held'")).await;
     assert_eq!(browser.eval(&format!("{CELLS}[0].textContent")), r"<b>\n\xe2\x80\xae");

@@ -9,11 +9,12 @@ use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::internal::flags::{LARGE_ENTRIES, LONG_LEASES};
+use headwater_tests::internal::{append_numbered, assert_head};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::embedded::{LARGE_ENTRIES, LONG_LEASES};
-use crate::read_leases::{add_holder, append};
+use crate::fixtures::read_leases::add_holder;
 
 const LONG_MS: u32 = 600_000;
 
@@ -88,7 +89,7 @@ async fn every_head_of_a_burst_is_current_and_counted() {
         Vec::from_iter((0..5000).map(|n| if n % 200 == 0 { "large" } else { ["a", "a", "missing"][n % 3] }));
     for (seqno, node) in (0..).zip(cluster.nodes()) {
         let before = node.status().await;
-        append(&cluster.rw, "a", seqno).await;
+        append_numbered(&cluster.rw, "a", seqno).await;
         let mut pipeline =
             Pipeline::send(node, &Vec::from_iter(shards.iter().map(|shard| (*shard, Strong, LONG_MS)))).await;
         for (shard, head) in shards.iter().zip(pipeline.receive(0, shards.len()).await) {
@@ -105,8 +106,8 @@ async fn every_head_of_a_burst_is_current_and_counted() {
 async fn a_batch_that_waits_for_a_frozen_rw_delays_nothing_and_ends_with_its_deadline_the_rw_or_the_node() {
     let cluster = Cluster::start(&[("lease", "60s")], &["tcp"]).await;
     let (rw, ro) = (&cluster.rw, &cluster.ros[0]);
-    append(rw, "a", 0).await;
-    crate::read_leases::assert_head(ro, "a", 0).await;
+    append_numbered(rw, "a", 0).await;
+    assert_head(ro, "a", 0).await;
     let found = vec![Ok(Some(Bytes::from("a/0"))); 10];
     for resumes in [true, false] {
         rw.pause();
@@ -129,7 +130,7 @@ async fn a_batch_that_waits_for_a_frozen_rw_delays_nothing_and_ends_with_its_dea
 #[tokio::test]
 async fn e3_no_run_of_strong_heads_is_served_without_a_lease() {
     let cluster = Cluster::start(&[("commit", "flushed:1"), ("lease", "200ms")], &["shm"]).await;
-    append(&cluster.rw, "a", 0).await;
+    append_numbered(&cluster.rw, "a", 0).await;
     for (node, frozen) in [(&cluster.ros[0], &cluster.rw), (&cluster.rw, &cluster.ros[0])] {
         frozen.pause();
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;

@@ -5,9 +5,8 @@ mod failover;
 
 use headwater_client::{Commit, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
 use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::internal::{ClusterExt, committed, seqno, shard as name};
 use tokio::time::timeout;
-
-use crate::commits::support::{client, committed, name, seqno};
 
 async fn next(watch: &mut PrefixWatch) -> Result<PrefixEvent, PrefixWatchError> {
     timeout(PATIENCE, watch.next()).await.expect("the watch is silent").unwrap()
@@ -39,7 +38,8 @@ fn stored(watch: &PrefixWatch) -> PrefixCursor {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_and_deletions_arrive_in_whole_commits() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [a, b, old, other]) = (client(&cluster).await, ["p/a", "p/b", "p/old", "q"].map(name));
+    let (client, [a, b, old, other]) =
+        (cluster.unrecorded_client().await, ["p/a", "p/b", "p/old", "q"].map(name));
     committed(&client, Commit::new().begin(&a, seqno(3), "x").append(&old, "x").delete(&old)).await;
     let mut existing = client.watch_prefix(PrefixCursor::new("p/"));
     let mut from_now = client.watch_prefix(PrefixCursor::from_now("p/"));
@@ -69,7 +69,7 @@ async fn entries_and_deletions_arrive_in_whole_commits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cursor_resumes_after_any_event_and_never_passes_an_unaccepted_gap() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, [a, b]) = (client(&cluster).await, ["a", "b"].map(name));
+    let (client, [a, b]) = (cluster.unrecorded_client().await, ["a", "b"].map(name));
     let first = Commit::new().append(&a, "x").append(&a, "x").append(&b, "x");
     committed(&client, first.append(&b, "x").append(&b, "x")).await;
     let mut watch = client.watch_prefix(PrefixCursor::new(""));
@@ -89,7 +89,7 @@ async fn a_cursor_resumes_after_any_event_and_never_passes_an_unaccepted_gap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_of_many_pages_and_shards_is_delivered_in_order() {
     let cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let mut expected = Vec::from_iter((0..2500).map(|number| format!("long {number}")));
     committed(&client, (0..2500).fold(Commit::new(), |commit, _| commit.append(&name("long"), "x"))).await;
     // More shards than one response of the node holds.

@@ -5,10 +5,9 @@ use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::internal::{ClusterExt, NodeExt};
 use headwater_tests::promotion::{assert_not_promoted, hand_over, promote};
 use headwater_tests::proxy::Mode;
-
-use crate::support::{assert_equal, load};
 
 /// The node finds the latest RW in its log, not in its configuration. A promotion must check whether that RW
 /// is down.
@@ -30,7 +29,7 @@ async fn a_restarted_node_remembers_the_latest_rw() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_is_lossless_and_the_previous_rw_becomes_an_ro() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
-    let load = load(&cluster, 300).await;
+    let load = cluster.failover_load(300).await;
     let mut epoch = Epoch::new(1);
     for to in ["ro0", "ro1", "rw"] {
         load.writes(50).await;
@@ -43,7 +42,7 @@ async fn a_switchover_is_lossless_and_the_previous_rw_becomes_an_ro() {
         assert_eq!(cluster.nodes().nth(rw).unwrap().status().await.name, to);
     }
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// The client reaches both nodes, but the only RO cannot reach the RW. The RO lacks an acknowledged write, so
@@ -101,7 +100,7 @@ async fn a_promotion_does_not_stop_an_rw_whose_ros_promised_a_later_epoch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_most_up_to_date_ro_replaces_a_killed_rw() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
-    let progress = load(&cluster, 300).await;
+    let progress = cluster.failover_load(300).await;
     progress.writes(100).await;
     cluster.history().waive("what the RW alone had is lost with it: its commits wait for no RO");
     // This RO falls behind, and cannot catch up before the RW dies.
@@ -116,7 +115,7 @@ async fn the_most_up_to_date_ro_replaces_a_killed_rw() {
     cluster.settled(promoted.epoch).await;
     progress.writes(50).await;
     progress.stop().await;
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// This includes records that were still unread in the RO's ring buffer.
@@ -156,7 +155,7 @@ async fn a_superseded_rw_steps_down_when_it_resumes() {
     cluster.rw.resume();
     let rw = cluster.settled(promoted.epoch).await;
     assert_ne!(rw, 0);
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// E5: without an RW, an RO starts from its own disk, reports its position, and can be promoted.
@@ -180,7 +179,7 @@ async fn one_node_can_resume_service_after_all_have_failed() {
     cluster.rw.start().await;
     let rw = cluster.settled(promoted.epoch).await;
     assert_eq!(rw, 2);
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// E2: an RW that does not know of its successor starts a new epoch at each restart. All of them precede the
@@ -196,8 +195,7 @@ async fn a_stale_rw_follows_its_successor_however_often_it_has_restarted() {
     client.append(&shard, "two".into()).await.unwrap();
     cluster.ros.iter_mut().for_each(Node::kill);
     for _ in 0..3 {
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
     }
     let alone = cluster.rw.status().await.epoch;
     assert!(alone > Epoch::new(3) && alone < promoted.epoch, "{alone}");
@@ -207,5 +205,5 @@ async fn a_stale_rw_follows_its_successor_however_often_it_has_restarted() {
     assert_ne!(cluster.settled(promoted.epoch.next()).await, 0);
     let head = client.head(&shard, Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "two", "it was acknowledged");
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }

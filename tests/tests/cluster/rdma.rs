@@ -13,13 +13,10 @@ use headwater_client::Cas;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::internal::{ClusterExt, NodeExt, append_numbered, assert_head};
 use headwater_tests::load::Load;
-use headwater_tests::snapshot::snapshot;
 
-use crate::read_leases::{
-    add_holder, append, assert_head, assert_reads_without_fetch, grants, until_lease_read,
-};
-use crate::support::assert_equal;
+use crate::fixtures::read_leases::{add_holder, assert_reads_without_fetch, grants, until_lease_read};
 
 fn is_by(transport: &str) -> impl Fn(&NodeStatus) -> bool {
     move |status| status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.transport == transport)
@@ -48,13 +45,13 @@ async fn strong_reads_over_rdma_are_linearizable_also_when_the_rw_is_killed() {
     load.work(30, 30).await;
     let counts = load.stop().await.assert_linearizable();
     assert!(counts.committed > 100 && counts.strong_reads > 100, "{counts:?}");
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn with_busy_poll_a_link_makes_no_system_calls_until_it_is_idle() {
-    crate::busy_poll::assert_an_ro_polls("verbs").await;
+    crate::fixtures::polling::assert_an_ro_polls("verbs").await;
 }
 
 /// The fetch of a timestamp is one-sided, so it needs no CPU on the RW.
@@ -88,11 +85,11 @@ async fn a_read_lease_over_rdma_avoids_fetches_and_expires_when_its_holder_freez
     let holder = cluster.ro("holder", cluster.rw.address(), "verbs");
     add_holder(&mut cluster, holder).await;
     let (rw, holder) = (&cluster.rw, &cluster.ros[0]);
-    let lsn = append(rw, "s", 0).await;
+    let lsn = append_numbered(rw, "s", 0).await;
     assert_reads_without_fetch(holder, "s", lsn).await;
 
     holder.pause();
-    append(rw, "s", 1).await;
+    append_numbered(rw, "s", 1).await;
     assert_eq!(grants(rw).await.expirations, 1);
     holder.resume();
     assert_head(holder, "s", 1).await;
@@ -140,7 +137,7 @@ async fn when_the_link_goes_down_tcp_takes_over_until_it_is_up_again() {
     ro.until("it is on verbs again", is_by("verbs")).await;
     load.work(20, 20).await;
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 /// Removes the ROs' device. The removal blocks until every process that has the Soft-RoCE device open has
@@ -157,7 +154,7 @@ async fn when_the_device_is_removed_tcp_takes_over() {
     let mut removal = command(&["rdma", "link", "delete", "rxe1"]);
     assert_tcp_takes_over(&cluster.ros[0], &load).await;
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
     drop(cluster);
     assert!(removal.wait().unwrap().success());
     // Restore the device for later tests.
@@ -211,11 +208,10 @@ async fn three_hosts() {
     load.work(40, 60).await;
     let counts = load.stop().await.assert_linearizable();
     println!("{counts:?}");
-    let ours = snapshot(&rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let ours = rw.state().await;
     for ro in &ros {
-        let theirs = snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let theirs = ro.state().await;
         assert!(ours == theirs, "{} differs from the RW", ro.address());
     }
-    rw.terminate();
-    assert!(rw.exited().await.success());
+    rw.shut_down().await;
 }

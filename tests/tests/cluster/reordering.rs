@@ -6,8 +6,8 @@ use headwater_protocol::regions::log;
 use headwater_protocol::status::ReadLeaseState;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, assert_rejected_as_behind};
+use headwater_tests::internal::NodeExt;
 use headwater_tests::reordering::ReorderingLink;
-use headwater_tests::snapshot::snapshot;
 
 async fn start() -> (Cluster, ReorderingLink) {
     let mut cluster = Cluster::start(&[("lease", "1s"), ("read-lease-duration", "1s")], &[]).await;
@@ -32,9 +32,9 @@ async fn reads_stay_linearizable_and_links_stay_open() {
     }
     load.work(100, 100).await;
     load.stop().await.assert_linearizable();
-    let expected = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let expected = cluster.rw.state().await;
     for ro in &cluster.ros {
-        assert!(snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap() == expected);
+        assert!(ro.state().await == expected);
         assert_eq!(ro.log().matches("attached to the RW rw=").count(), 1);
     }
 }

@@ -10,11 +10,11 @@ use headwater_client::{
 use headwater_protocol::receipt;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_tests::cluster::{Cluster, connect, eventually};
+use headwater_tests::internal::{
+    ClusterExt, Fault, FaultyRelay, cli_at, committed, is_write, options_at, scan_data, seqno, shard as name,
+};
 use headwater_tests::promotion::{hand_over, promote};
 use serde_json::json;
-
-use crate::commits::relay::{Fault, Relay, is_write};
-use crate::commits::support::{cli, client, committed, contents, name, options, seqno};
 
 const LARGE: &[(&str, &str)] =
     &[("ring-bytes", "8MiB"), ("entry-bytes-max", "1MiB"), ("segment-bytes", "1MiB")];
@@ -22,7 +22,7 @@ const LARGE: &[(&str, &str)] =
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_concurrent_writes_to_one_shard_take_one_request_each() {
     let cluster = Cluster::start(LARGE, &[]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     let write = async |n: u64| match n % 3 {
         0 => client.append(&shard, "x".into()).await.unwrap().0,
         1 => client.put(&shard, "x".into()).await.unwrap().0,
@@ -62,7 +62,7 @@ async fn write_all(client: &Client) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn i1_a_repetition_has_the_first_result_after_a_restart_a_checkpoint_and_a_switchover() {
     let mut cluster = Cluster::start_of_equals(LARGE, &[]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let first = write_all(&client).await;
     assert_eq!(write_all(&client).await, first);
     cluster.rw.set("checkpoint-bytes", "1MiB");
@@ -87,13 +87,13 @@ async fn i1_a_repetition_has_the_first_result_after_a_restart_a_checkpoint_and_a
 
     let error = client.with_request_id("put").put(&name("a"), "other".into()).await.unwrap_err();
     assert!(error.is_request_id_reused(), "{error}");
-    assert_eq!(contents(&client, "a").await, ["2", "3"]);
+    assert_eq!(scan_data(&client, "a").await, ["2", "3"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn i1_a_failover_is_only_a_pause() {
     let mut cluster = Cluster::start_of_equals(&[("commit", "flushed:1")], &["tcp", "tcp"]).await;
-    let (client, written, done) = (client(&cluster).await, Cell::new(0), Cell::new(false));
+    let (client, written, done) = (cluster.unrecorded_client().await, Cell::new(0), Cell::new(false));
     let writers = join_all((0..16).map(async |writer| {
         let mut entries = Vec::new();
         while !done.get() {
@@ -120,33 +120,34 @@ async fn i1_a_failover_is_only_a_pause() {
     };
     let mut acknowledged = tokio::join!(writers, faults).0.concat();
     acknowledged.sort();
-    assert_eq!(contents(&client, "s").await, Vec::from_iter(acknowledged.into_iter().map(|(_, data)| data)));
+    assert_eq!(scan_data(&client, "s").await, Vec::from_iter(acknowledged.into_iter().map(|(_, data)| data)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn i2_a_lost_response_and_a_delayed_request_take_no_second_effect() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (direct, shard) = (client(&cluster).await, name("s"));
-    let relay = Relay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
-    let result = connect(options(&relay.address)).await.compare_and_set(&shard, None, "0".into()).await;
+    let (direct, shard) = (cluster.unrecorded_client().await, name("s"));
+    let relay = FaultyRelay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
+    let result = connect(options_at(relay.address())).await.compare_and_set(&shard, None, "0".into()).await;
     assert!(matches!(result, Ok(Cas::Committed(Seqno::ZERO, _))), "{result:?}");
 
-    let relay = Relay::start(cluster.rw.address(), Fault::Strand(is_write)).await;
-    let client = connect(options(&relay.address)).await;
+    let relay = FaultyRelay::start(cluster.rw.address(), Fault::Strand(is_write)).await;
+    let client = connect(options_at(relay.address())).await;
     let result = client.compare_and_set(&shard, Some(seqno(1)), "never".into()).await;
     assert!(matches!(result, Ok(Cas::Mismatch { .. })), "{result:?}");
     direct.append(&shard, "1".into()).await.unwrap();
     relay.release().await;
-    assert_eq!(contents(&direct, "s").await, ["0", "1"]);
+    assert_eq!(scan_data(&direct, "s").await, ["0", "1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn i3_a_retry_after_its_id_has_expired_stays_unknown_and_an_idle_client_is_not_affected() {
     let cluster = Cluster::start(LARGE, &[]).await;
-    let (direct, [shard, filler]) = (client(&cluster).await, ["s", "filler"].map(name));
-    let relay = Relay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
-    let stranding = Relay::start(cluster.rw.address(), Fault::Strand(is_write)).await;
-    let (client, idle) = (connect(options(&relay.address)).await, connect(options(&stranding.address)).await);
+    let (direct, [shard, filler]) = (cluster.unrecorded_client().await, ["s", "filler"].map(name));
+    let relay = FaultyRelay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
+    let stranding = FaultyRelay::start(cluster.rw.address(), Fault::Strand(is_write)).await;
+    let (client, idle) =
+        (connect(options_at(relay.address())).await, connect(options_at(stranding.address())).await);
 
     // The call sends its first attempt, and is not polled again until its receipt is gone.
     let mut call = Box::pin(client.append(&shard, "once".into()));
@@ -155,7 +156,7 @@ async fn i3_a_retry_after_its_id_has_expired_stays_unknown_and_an_idle_client_is
         () = relay.held() => {}
         result = &mut call => panic!("{result:?}"),
     }
-    eventually("it has committed", async || contents(&direct, "s").await.pop()).await;
+    eventually("it has committed", async || scan_data(&direct, "s").await.pop()).await;
     let large = (1..9900).fold(Commit::new().append(&filler, ""), |it, _| it.truncate(&filler, seqno(0)));
     for _ in 0..55 {
         committed(&direct, large.clone()).await;
@@ -167,13 +168,13 @@ async fn i3_a_retry_after_its_id_has_expired_stays_unknown_and_an_idle_client_is
     tokio::time::sleep(Duration::from_secs(1)).await;
     idle.append(&shard, "idle".into()).await.unwrap();
     stranding.release().await;
-    assert_eq!(contents(&direct, "s").await, ["once", "idle"]);
+    assert_eq!(scan_data(&direct, "s").await, ["once", "idle"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repetition_waits_for_its_own_commit_mode() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (client(&cluster).await.with_request_id("id"), name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await.with_request_id("id"), name("s"));
     let first = client.append(&shard, "x".into()).await.unwrap();
     let hasty = client.with_commit(CommitMode::Flushed(1)).with_deadline(Duration::from_secs(1));
     hasty.append(&shard, "x".into()).await.expect_err("there is no RO");
@@ -187,27 +188,27 @@ async fn the_cli_puts_and_takes_ids_and_bad_input_writes_nothing() {
     let rw = cluster.rw.address();
     for command in ["put s 0", "append s 1", "truncate s 1", "delete s", "put s 2"] {
         let command = format!("{command} --request-id {}", command.replace(' ', "-"));
-        let first = cli(rw, &command).await;
-        assert_eq!((first.0, &cli(rw, &command).await), (0, &first), "{command}");
+        let first = cli_at(rw, &command).json().await;
+        assert_eq!((first.0, &cli_at(rw, &command).json().await), (0, &first), "{command}");
     }
-    let (code, reused) = cli(rw, "put s 3 --request-id put-s-0").await;
+    let (code, reused) = cli_at(rw, "put s 3 --request-id put-s-0").json().await;
     assert_eq!((code, &reused["error"]["reason"]), (1, &json!("request-id-reused")));
     for (command, cause) in [
         (format!("put s 3 --request-id {}", "x".repeat(256)), "1 to 255 bytes, not 256"),
         (format!("put {} 3", receipt::SHARD), "reserved"),
         ("append s 3 --producer @pg/tables --sequence 0".into(), "reserved"),
     ] {
-        let error = cli(rw, &command).await.1.to_string();
+        let error = cli_at(rw, &command).json().await.1.to_string();
         assert!(error.contains(cause), "{error}");
     }
-    assert_eq!(contents(&client(&cluster).await, "s").await, ["2"]);
+    assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, ["2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
     let clusters = [Cluster::start(&[], &[]).await, Cluster::start(&[], &[]).await];
-    let relay = Relay::start(clusters[1].rw.address(), Fault::Protocol3).await;
-    let (new, old) = (client(&clusters[0]).await, connect(options(&relay.address)).await);
+    let relay = FaultyRelay::start(clusters[1].rw.address(), Fault::Protocol3).await;
+    let (new, old) = (clusters[0].unrecorded_client().await, connect(options_at(relay.address())).await);
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..300 {
         let (shard, near) = (name(&random.u8(..20).to_string()), seqno(random.u64(..3)));
@@ -235,7 +236,7 @@ async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
         assert_eq!(result(&new).await, result(&old).await, "{write:?}");
     }
     // Each side recognizes the receipts that the other has written.
-    let (upgraded, [producer, shard]) = (client(&clusters[1]).await, ["p", "s"].map(name));
+    let (upgraded, [producer, shard]) = (clusters[1].unrecorded_client().await, ["p", "s"].map(name));
     for (sequence, clients) in (0..).zip([[&old, &upgraded], [&upgraded, &old], [&old, &old]]) {
         for (client, repeated) in clients.into_iter().zip([false, true]) {
             let done = client.append_once(&producer, sequence, &shard, "x".into()).await.unwrap();

@@ -12,11 +12,10 @@ use headwater_client::{Client, Commit, FeedError, FeedStart, RetentionPolicy};
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::status::RetentionStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
-use crate::cold::{SHARDS, TINY, assert_entries, assert_serves, data, direct, fill, history};
-use crate::commits::support::{client, committed, name, seqno};
-
-pub(crate) const OFTEN: (&str, &str) = ("retention-every", "20ms");
+use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
 
 fn policy(prefix: &str) -> RetentionPolicy {
     RetentionPolicy::new(prefix)
@@ -42,8 +41,8 @@ async fn lowest(client: &Client, shard: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t2_each_limit_frees_evicted_entries_on_every_node() {
-    let cluster = Cluster::start_of_equals(&[TINY[0], OFTEN, crate::feed::STATE_ONLY], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let cluster = Cluster::start_of_equals(&[TINY[0], FREQUENT_RETENTION, STATE_ONLY], &["tcp"]).await;
+    let client = cluster.unrecorded_client().await;
     fill(&cluster, 0..400).await;
     let first = client.scan_with_meta(&name("a"), seqno(0), 1, Strong).await.unwrap().metas[0].unwrap().lsn;
     let bytes = (300..400).map(|seqno| data("b", seqno).len() as u64).sum();
@@ -55,7 +54,7 @@ async fn t2_each_limit_frees_evicted_entries_on_every_node() {
     assert_eq!((status.policies, status.removed_entries, status.error), (4, 330 + 300 + 399, None));
     for node in cluster.nodes() {
         for (shard, lo) in SHARDS.into_iter().zip([330, 300, 399, 0]) {
-            let scan = direct(node).await.scan(&name(shard), seqno(0), 999, Strong, PATIENCE).await.unwrap();
+            let scan = node.direct().await.scan(&name(shard), seqno(0), 999, Strong, PATIENCE).await.unwrap();
             assert_entries(shard, &scan.entries, lo..400);
         }
     }
@@ -75,7 +74,7 @@ async fn t2_each_limit_frees_evicted_entries_on_every_node() {
     assert_eq!(lowest(&client, "d").await, 330);
     for node in cluster.nodes() {
         eventually("the disk space is free", async || {
-            (history(node).await.disk_bytes < 500_000).then_some(())
+            (node.history_status().await.disk_bytes < 500_000).then_some(())
         })
         .await;
     }
@@ -88,7 +87,7 @@ async fn t2_each_limit_frees_evicted_entries_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t4_no_entry_is_removed_within_a_second_and_an_idle_log_expires_too() {
     let cluster = Cluster::start(&[("retention-every", "1s")], &[]).await;
-    let (client, began) = (client(&cluster).await, std::time::Instant::now());
+    let (client, began) = (cluster.unrecorded_client().await, std::time::Instant::now());
     set(&client, policy("").with_max_entries(1)).await;
     set(&client, policy("idle").with_max_age(Duration::from_secs(5))).await;
     committed(&client, Commit::new().append(&name("idle"), "0").append(&name("idle"), "1")).await;
@@ -107,9 +106,12 @@ async fn t4_no_entry_is_removed_within_a_second_and_an_idle_log_expires_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_concurrent_policies_all_apply_up_to_their_size_limit_with_the_smallest_ring() {
-    let cluster =
-        Cluster::start(&[OFTEN, ("ring-bytes", "64KiB"), ("entry-bytes-max", "16KiB")], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let cluster = Cluster::start(
+        &[FREQUENT_RETENTION, ("ring-bytes", "64KiB"), ("entry-bytes-max", "16KiB")],
+        &["tcp"],
+    )
+    .await;
+    let client = cluster.unrecorded_client().await;
     let names = (0..3000).map(|number| format!("{:02}/{number}", number % 30));
     let long = (0..100).map(|number| format!("long/{number:01000}"));
     let exempt = ["@pg/s.t/a".to_owned()];
@@ -146,13 +148,13 @@ async fn t1_concurrent_policies_all_apply_up_to_their_size_limit_with_the_smalle
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_policies_need_log_format_3_and_then_cover_older_entries() {
-    let mut cluster = Cluster::start(&[OFTEN, ("log-format-max", "2")], &[]).await;
+    let mut cluster = Cluster::start(&[FREQUENT_RETENTION, ("log-format-max", "2")], &[]).await;
     fill(&cluster, 0..10).await;
     let hour = policy("").with_max_age(Duration::from_secs(3600));
-    assert!(client(&cluster).await.set_retention(&hour).await.unwrap_err().is_upgrade_needed());
+    assert!(cluster.unrecorded_client().await.set_retention(&hour).await.unwrap_err().is_upgrade_needed());
     cluster.rw.kill();
     cluster.rw.unset("log-format-max").start().await;
-    let (client, shard) = (client(&cluster).await, name(SHARD));
+    let (client, shard) = (cluster.unrecorded_client().await, name(SHARD));
     client.upgrade_format().await.unwrap();
     set(&client, hour.clone()).await;
     assert_eq!(client.set_retention(&hour).await, Ok(false));

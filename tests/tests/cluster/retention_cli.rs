@@ -1,27 +1,23 @@
 //! `headwater retention`, and retention in the status.
 
-use std::process::Command;
-
 use headwater_client::Commit;
 use headwater_protocol::Error;
 use headwater_protocol::status::ProblemKind::RetentionUnenforced;
 use headwater_protocol::v2::Request;
-use headwater_tests::cluster::{Cluster, eventually, program};
+use headwater_tests::cluster::{Cluster, eventually};
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{
+    Action, ClusterExt, NodeExt, cli_at, committed, http_get, interleave, scan_data, shard as name,
+    until_cleared, until_shown,
+};
 use serde_json::json;
-
-use crate::commits::support::{cli, client, committed, contents, name};
-use crate::degraded::{HTTP, cleared, headwater, shown};
-use crate::http::{get, http_address};
-use crate::transfer::interleave::{Action, interleave};
 
 /// Runs `headwater retention`, and checks its exit code. Returns standard output and standard error.
 #[track_caller]
 fn run(node: &str, args: &str, code: i32) -> (String, String) {
-    let mut command = Command::new(program("headwater"));
-    command.args(["--deadline", "60s", "--nodes", node, "retention"]);
-    let output = command.args(args.split(' ').map(|arg| arg.trim_matches('\''))).output().unwrap();
-    assert_eq!(output.status.code(), Some(code), "{args}: {output:?}");
-    (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    let args = Vec::from_iter(args.split(' ').map(|arg| arg.trim_matches('\'')));
+    let output = cli_at(node, "retention").args(&args).run_blocking().expect_code(code);
+    (output.stdout, output.stderr)
 }
 
 /// The output of a command that succeeds without a warning.
@@ -63,18 +59,21 @@ async fn policies_are_set_listed_and_removed() {
     let a = json!({
         "prefix": "a", "max_entries": 2000, "max_bytes": 1 << 30, "max_age_ms": 60_000, "tombstone_age_ms": null,
     });
-    assert_eq!(cli(rw, "retention list").await.1["policies"][1], a);
+    assert_eq!(cli_at(rw, "retention list").json().await.1["policies"][1], a);
     let set = json!({
         "prefix": "ab", "max_entries": null, "max_bytes": 7, "max_age_ms": null, "tombstone_age_ms": null,
         "changed": true,
     });
-    assert_eq!(cli(rw, "retention set ab --max-bytes 7").await, (0, set));
+    assert_eq!(cli_at(rw, "retention set ab --max-bytes 7").json().await, (0, set));
 
     assert_eq!(
-        cli(rw, "retention remove ab").await,
+        cli_at(rw, "retention remove ab").json().await,
         (0, json!({ "prefix": "ab", "removed": true, "inherited": a }))
     );
-    assert_eq!(cli(rw, "retention remove ab").await, (5, json!({ "prefix": "ab", "removed": false })));
+    assert_eq!(
+        cli_at(rw, "retention remove ab").json().await,
+        (5, json!({ "prefix": "ab", "removed": false }))
+    );
     assert_has(&run(rw, "remove a/", 5).1, "no policy has the prefix a/;");
     assert_has(&text(rw, "remove a"), "now applies: each shard under '' (all shards) keeps at most 30 days");
     assert_has(&text(rw, "remove ''"), "no policy with a shorter prefix applies");
@@ -109,7 +108,7 @@ async fn invalid_arguments_and_log_format_2_change_nothing() {
     ] {
         assert_has(&run(rw, args, 2).1, why);
     }
-    let (code, json) = cli(rw, "retention set a --max-entries 1").await;
+    let (code, json) = cli_at(rw, "retention set a --max-entries 1").json().await;
     assert_eq!((code, &json["error"]["reason"]), (1, &json!("upgrade-needed")), "{json}");
     assert_has(&json.to_string(), "upgrade-format");
     run(rw, "remove a", 5);
@@ -130,7 +129,8 @@ async fn the_exit_code_is_that_of_the_write() {
             _ => Action::Forward,
         };
         let with_mode = format!("{args} --commit applied:2");
-        let (code, json) = interleave(rw, async |relay| cli(relay, &with_mode).await, lose_write).await;
+        let (code, json) =
+            interleave(rw, async |relay| cli_at(relay, &with_mode).json().await, lose_write).await;
         assert!(code == 4 && json.to_string().contains("Repeat this command"), "{json}");
 
         let (mut is_written, mut refused) = (false, 0);
@@ -142,7 +142,8 @@ async fn the_exit_code_is_that_of_the_write() {
             is_written = matches!(request, Request::SetRetention { .. } | Request::RemoveRetention { .. });
             Action::Forward
         };
-        let (code, json) = interleave(rw, async |relay| cli(relay, args).await, refuse_later_reads).await;
+        let (code, json) =
+            interleave(rw, async |relay| cli_at(relay, args).json().await, refuse_later_reads).await;
         assert!(code == 0 && refused > 0 && json.get("inherited").is_none(), "{json}");
     }
 }
@@ -162,20 +163,21 @@ async fn paused_enforcement_is_reported_until_it_resumes() {
     let mut cluster = Cluster::start(&[HTTP, ("retention-every", "off")], &[]).await;
     let commit =
         ["1", "2", "3"].into_iter().fold(Commit::new(), |commit, data| commit.append(&name("a"), data));
-    committed(&client(&cluster).await, commit).await;
+    committed(&cluster.unrecorded_client().await, commit).await;
     assert_eq!(text(cluster.rw.address(), "list"), "no retention policies");
     for args in ["set a --max-entries 1", "list --json"] {
         assert_has(&run(cluster.rw.address(), args, 0).1, "not enforced: `retention_every` is off");
     }
-    shown(&cluster.rw, RetentionUnenforced).await;
+    until_shown(&cluster.rw, RetentionUnenforced).await;
 
     cluster.rw.kill();
     cluster.rw.set("retention-every", "20ms");
     cluster.rw.start().await;
-    let client = client(&cluster).await;
-    eventually("only the head is left", async || (contents(&client, "a").await == ["3"]).then_some(())).await;
-    cleared(&cluster.rw, RetentionUnenforced).await;
-    assert_has(&headwater(&cluster.rw, &["status"]).await.1, "1 policy; 2 entries removed");
-    let metrics = get(&http_address(&cluster.rw).await, "/metrics", "").await.1;
+    let client = cluster.unrecorded_client().await;
+    eventually("only the head is left", async || (scan_data(&client, "a").await == ["3"]).then_some(()))
+        .await;
+    until_cleared(&cluster.rw, RetentionUnenforced).await;
+    assert_has(&cluster.rw.cli("status").run().await.stdout, "1 policy; 2 entries removed");
+    let metrics = http_get(&cluster.rw.http_address().await, "/metrics", "").await.1;
     assert_has(&metrics, "\nheadwater_retention_removed_entries_total 2\n");
 }

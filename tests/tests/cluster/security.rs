@@ -14,10 +14,10 @@ mod streams;
 mod tls;
 mod user_command;
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::{fs, io};
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::join_all;
@@ -26,6 +26,7 @@ use headwater_protocol::frame::{CLIENT, FLAGS_AT, LOGIN, REPLICATION, opening};
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_security::Identity;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, find_program, free_port};
+use headwater_tests::internal::{NodeExt, Relay, append_numbered, assert_head, cli, connect_sql, shard};
 use headwater_tests::promotion::hand_over;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tempfile::TempDir;
@@ -33,8 +34,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::read_leases::{append, assert_head, until_lease_read};
-use crate::support::shard;
+use crate::fixtures::read_leases::until_lease_read;
 
 /// The secret, users and certificates of a cluster.
 struct Files(TempDir);
@@ -75,8 +75,8 @@ impl Files {
     /// Appends the output of `headwater user` to the users file, as an operator would. Returns the user's
     /// secret.
     fn add_user(&self, name: &str, role: &str, shards: &str) -> String {
-        let made = headwater(&["--json", "user", name, "--role", role, "--shards", shards]);
-        let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
+        let made = cli(&["--json", "user", name, "--role", role, "--shards", shards]).run_blocking();
+        let made = made.json();
         let list = fs::read_to_string(self.path("users.toml")).unwrap();
         fs::write(self.path("users.toml"), list + made["entry"].as_str().unwrap()).unwrap();
         made["secret"].as_str().unwrap().into()
@@ -92,10 +92,8 @@ impl Files {
 
     /// Runs `headwater user --file` and returns its output.
     fn user(&self, args: &[&str]) -> String {
-        let output =
-            headwater(&[&["user", "--file", self.path("users.toml").to_str().unwrap()], args].concat());
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap().trim().into()
+        let command = cli("user --file").arg(self.path("users.toml")).args(args);
+        command.run_blocking().expect_code(0).stdout.trim().into()
     }
 
     fn flags(&self) -> [(&'static str, String); 5] {
@@ -127,15 +125,9 @@ impl Files {
 }
 
 async fn sql(node: &Node, user: &str, secret: &str) -> Result<tokio_postgres::Client, tokio_postgres::Error> {
-    let url = format!("postgresql://{}", node.status().await.doors.pg.unwrap());
+    let url = format!("postgresql://{}", node.pg_address().await);
     let mut config: tokio_postgres::Config = url.parse().unwrap();
-    let (client, connection) = config.user(user).password(secret).connect(tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
-}
-
-fn headwater(args: &[&str]) -> Output {
-    Command::new(find_program("headwater").unwrap()).args(args).output().unwrap()
+    connect_sql(config.user(user).password(secret)).await
 }
 
 async fn open(node: &Node, identity: Identity) -> Result<Connection, ClientError> {
@@ -171,8 +163,7 @@ async fn a_cluster_works_with_authentication_and_tls() {
     let written = cluster.client().await.compare_and_set(&shard("s"), Seqno::new(199).ok(), data).await;
     assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
     // A restarted RO authenticates to the new RW too.
-    cluster.ros[0].kill();
-    cluster.ros[0].start().await;
+    cluster.ros[0].restart().await;
     cluster.ros[0].attached().await;
 }
 
@@ -185,7 +176,7 @@ async fn a_read_lease_works_over_tls() {
     holder.set("read-lease", "on").start().await;
     until_lease_read(holder).await;
     for seqno in 0..5 {
-        append(&cluster.rw, "s", seqno).await;
+        append_numbered(&cluster.rw, "s", seqno).await;
         assert_head(holder, "s", seqno).await;
     }
 }
@@ -290,16 +281,12 @@ async fn permissions_follow_the_users_file_and_its_changes() {
     assert!(connection.head(&shard("a/1"), Consistency::Strong, PATIENCE).await.unwrap().entry.is_some());
     let (ca, address) = (files.path("ca"), cluster.rw.address());
     let head = |secret: &str| {
-        let mut command = Command::new(find_program("headwater").unwrap());
-        let command = command.args(["head", "a/1", "--nodes", address, "--user", "bob", "--tls-ca"]).arg(&ca);
-        command.env("HEADWATER_SECRET", secret).output().unwrap()
+        let command = cli("head a/1 --user bob --tls-ca").arg(&ca).nodes(address);
+        command.variables(&[("HEADWATER_SECRET", secret)]).run_blocking()
     };
-    assert!(head(&bob).status.success());
+    head(&bob).expect_code(0);
     let refused = head("wrong");
-    assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("authentication failed for user bob"),
-        "{refused:?}"
-    );
+    assert!(refused.stderr.contains("authentication failed for user bob"), "{refused:?}");
     assert!(!cluster.rw.log().contains(&bob) && !cluster.rw.log().contains("SCRAM"), "secrets are in no log");
 }
 
@@ -332,29 +319,30 @@ async fn a_node_on_a_public_address_does_not_start_without_authentication() {
     assert!(rw.log().contains("secret_file"), "{}", rw.log());
 }
 
-/// Starts a proxy to `upstream` that records all traffic. Returns its address and the recording.
-async fn tapped(upstream: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
-    async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, heard: Arc<Mutex<Vec<u8>>>) {
+/// Starts a relay to `upstream` that records all traffic. Also returns the recording.
+async fn tapped(upstream: &str) -> (Relay, Arc<Mutex<Vec<u8>>>) {
+    async fn carry(
+        mut from: OwnedReadHalf,
+        mut to: OwnedWriteHalf,
+        heard: Arc<Mutex<Vec<u8>>>,
+    ) -> io::Result<()> {
         let mut buffer = vec![0; 64 << 10];
-        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+        while let read @ 1.. = from.read(&mut buffer).await? {
             heard.lock().unwrap().extend(&buffer[..read]);
-            if to.write_all(&buffer[..read]).await.is_err() {
-                return;
-            }
+            to.write_all(&buffer[..read]).await?;
         }
+        Ok(())
     }
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let heard: Arc<Mutex<Vec<u8>>> = Arc::default();
-    let (all, upstream, address) = (heard.clone(), upstream.to_owned(), listener.local_addr().unwrap());
-    tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let Ok(far) = TcpStream::connect(&upstream).await else { continue };
-            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-            tokio::spawn(carry(near_in, far_out, all.clone()));
-            tokio::spawn(carry(far_in, near_out, all.clone()));
-        }
+    let heard = Arc::<Mutex<Vec<u8>>>::default();
+    let recording = heard.clone();
+    let relay = Relay::start(upstream, move |client, node| {
+        let (from_client, to_client) = client.into_split();
+        let (from_node, to_node) = node.into_split();
+        let requests = carry(from_client, to_node, recording.clone());
+        let responses = carry(from_node, to_client, recording.clone());
+        async { tokio::join!(requests, responses).0 }
     });
-    (address.to_string(), heard)
+    (relay.await, heard)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -363,8 +351,8 @@ async fn tls_hides_traffic_from_an_eavesdropper() {
     let files = Files::new();
     for (is_secured, cluster) in [(true, files.cluster(&[]).await), (false, Cluster::start(&[], &[]).await)] {
         let mut cluster = cluster;
-        let (address, heard) = tapped(cluster.rw.address()).await;
-        let mut ro = Node::ro(cluster.dir.path(), "tapped", &address, "tcp");
+        let (tap, heard) = tapped(cluster.rw.address()).await;
+        let mut ro = Node::ro(cluster.dir.path(), "tapped", tap.address(), "tcp");
         if is_secured {
             ro.set("secret-file", files.path("secret").display()).set("tls-ca", files.path("ca").display());
             ro.set("tls-cert", files.path("cert").display()).set("tls-key", files.path("key").display());
@@ -406,8 +394,7 @@ fn startup(code: u32, rest: &[u8]) -> Vec<u8> {
 async fn each_port_reveals_only_the_minimum_before_authentication() {
     let files = Files::new();
     let mut cluster = files.cluster(&[]).await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     let doors =
         ["pg-listen", "http-listen"].map(|listen_flag| (listen_flag, format!("127.0.0.1:{}", free_port())));
     for (listen_flag, address) in &doors {
@@ -463,7 +450,7 @@ async fn a_connection_that_does_not_authenticate_is_closed() {
 #[test]
 fn user_names_are_distinct_from_node_names() {
     for name in ["node", "", "a:b"] {
-        assert_eq!(headwater(&["user", name, "--role", "admin"]).status.code(), Some(2), "{name:?}");
+        assert_eq!(cli(&["user", name, "--role", "admin"]).run_blocking().code, 2, "{name:?}");
     }
     assert!(Path::new(&find_program("headwater").unwrap()).is_file());
 }

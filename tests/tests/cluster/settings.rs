@@ -7,7 +7,7 @@ use std::process::Command;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually, in_new_network, program};
 use headwater_harness::promotion::hand_over;
-use tokio_postgres::NoTls;
+use headwater_tests::internal::{NodeExt, connect_sql};
 
 fn by_name(node: &Node) -> String {
     node.address().replace("127.0.0.1", "localhost")
@@ -152,9 +152,8 @@ async fn sql_set_accepts_the_same_spellings() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::rw(dir.path(), "rw");
     node.set("pg-listen", "127.0.0.1:0").start().await;
-    let url = format!("postgres://ann@{}/headwater", node.status().await.doors.pg.unwrap());
-    let (client, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let url = format!("postgres://ann@{}/headwater", node.pg_address().await);
+    let client = connect_sql(&url.parse().unwrap()).await.unwrap();
     for setting in [
         "headwater.consistency = 'bounded 50ms'",
         "Headwater.Consistency TO STRONG",
@@ -240,7 +239,7 @@ async fn sql_settings_in_pgoptions_take_effect() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::rw(dir.path(), "rw");
     node.set("pg-listen", "127.0.0.1:0").start().await;
-    let url = format!("postgres://ann@{}/headwater", node.status().await.doors.pg.unwrap());
+    let url = format!("postgres://ann@{}/headwater", node.pg_address().await);
     let mut psql = Command::new("psql");
     psql.env(
         "PGOPTIONS",

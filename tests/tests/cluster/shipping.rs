@@ -4,6 +4,7 @@ use bytes::Bytes;
 use headwater_client::Cas;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::internal::NodeExt;
 use headwater_tests::snapshot::snapshot;
 
 const RING_BYTES: usize = 16 << 20;
@@ -30,7 +31,7 @@ async fn lap_a_stopped_ro(transport: &str, ring_bytes: usize) -> Cluster {
     let end = cluster.rw.status().await.positions.visible.unwrap();
     cluster.rw.on_an_ros_disk(end).await;
     let expected = snapshot(&rw, Consistency::Strong, PATIENCE).await.unwrap();
-    assert!(snapshot(&ro.connect().await, Consistency::Strong, PATIENCE).await.unwrap() == expected);
+    assert!(ro.state().await == expected);
     let [ours, theirs] =
         [&cluster.rw, ro].map(|node| headwater_wal::check_log(&node.data_dir(), |_, _, _, _| {}).unwrap());
     assert_eq!((theirs.end, theirs.chain, theirs.torn), (end, ours.chain, None));

@@ -13,6 +13,7 @@ use headwater_protocol::{Consistency, Epoch, Error, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::history::Connection;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::proxy::Block;
 use headwater_tests::snapshot::snapshot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -84,7 +85,7 @@ async fn stop_under_load(entries: u64) {
     }
 
     cluster.rw.start().await;
-    let ours = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let ours = cluster.rw.state().await;
     assert!(states.iter().all(|state| *state == ours), "an RO's final state differs from the log");
     let stored: BTreeMap<ShardName, Vec<Seqno>> = ours
         .into_iter()
@@ -113,10 +114,9 @@ async fn accepted_writes_get_a_response_before_the_rw_exits() {
             status.positions.appended > status.positions.visible || status.shards > 0
         })
         .await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     cluster.rw.start().await;
-    let held = snapshot(&cluster.rw.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let held = cluster.rw.state().await;
     let mut answered = 0;
     while let Some(write) = writes.join_next().await {
         match write.unwrap() {
@@ -161,8 +161,7 @@ async fn a_stopped_ro_detaches_cleanly_and_rejoins() {
 async fn an_idle_rw_stops_at_once_and_reuses_no_lsn() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
     let before = cluster.rw.status().await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     cluster.rw.start().await;
     let after = cluster.rw.status().await;
     assert!(after.positions.appended > before.positions.appended && after.epoch > before.epoch);
@@ -300,8 +299,7 @@ async fn a_read_that_waits_is_refused_when_its_node_stops() {
 async fn an_ro_that_was_stalled_during_the_shutdown_reports_it_as_graceful() {
     let mut cluster = Cluster::start(&[("lease", "30s")], &["shm"; 3]).await;
     cluster.ros.iter().for_each(Node::pause);
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     for ro in &cluster.ros {
         ro.resume();
         ro.logged("link to the RW closed").await;

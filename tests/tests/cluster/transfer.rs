@@ -3,18 +3,18 @@
 mod corruption;
 mod delta;
 mod fallback;
-pub(crate) mod interleave;
+mod interleave;
 mod policies;
 mod round_trip;
 mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use bytes::Bytes;
-use headwater_client::{Client, Consistency, Entry, Options, Seqno, ShardName};
-use headwater_tests::cluster::{self, Cluster, PATIENCE, program};
+use headwater_client::{Client, Consistency, Entry, Seqno, ShardName};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
 use serde_json::Value;
 
 const LARGE_RECORDS: &[(&str, &str)] =
@@ -22,30 +22,14 @@ const LARGE_RECORDS: &[(&str, &str)] =
 
 /// Runs `headwater` in `dir`. Returns the exit code, the report and standard error.
 fn headwater(cluster: &Cluster, dir: &Path, args: &[&str]) -> (i32, Value, String) {
-    let mut command = Command::new(program("headwater"));
-    command
-        .args(["--json", "--deadline", "60s", "--nodes", cluster.rw.address()])
-        .args(args)
-        .current_dir(dir);
-    let output = command.output().unwrap();
-    let report = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{args:?}: {output:?}"));
-    (output.status.code().unwrap(), report, String::from_utf8(output.stderr).unwrap())
+    let output = cluster.rw.cli(args).with_json().dir(dir).run_blocking();
+    (output.code, output.json(), output.stderr)
 }
 
 fn succeed(cluster: &Cluster, dir: &Path, args: &[&str]) -> Value {
     let (code, report, _) = headwater(cluster, dir, args);
     assert_eq!(code, 0, "{args:?}: {report}");
     report
-}
-
-/// A client outside the recorded history, which lacks the writes of `import`.
-async fn connect(cluster: &Cluster) -> Client {
-    cluster::connect(Options {
-        deadline: PATIENCE,
-        nodes: vec![cluster.rw.address().into()],
-        ..Options::default()
-    })
-    .await
 }
 
 /// Creates a shard whose entries start at `first`.
@@ -60,7 +44,7 @@ async fn create(client: &Client, name: &str, first: u64, entries: &[Bytes]) -> S
 
 /// Every entry of every shard.
 async fn contents(cluster: &Cluster) -> BTreeMap<ShardName, Vec<Entry>> {
-    let client = connect(cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     let mut contents = BTreeMap::<_, Vec<_>>::new();
     for shard in client.shards("", "", 10_000, Consistency::Strong).await.unwrap().names {
         let mut next = Some(Seqno::ZERO);

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use headwater_protocol::text::needs_escape;
 use headwater_tests::cluster::{Cluster, Node, program};
+use headwater_tests::internal::{NodeExt, connect_sql};
 use serde_json::Value;
 
 /// Unescaped, it would clear the screen and start a line.
@@ -126,7 +127,7 @@ async fn embedded_replica_names() {
     let cluster =
         Cluster::start(&[("log", "debug"), ("embedded-read-leases", "on"), ("lease", "10s")], &[]).await;
     let (dir, rw) = (cluster.dir.path(), &cluster.rw);
-    let replica = crate::cli::embed(rw, NAME).await;
+    let replica = crate::fixtures::embedded::embed(rw, NAME).await;
     let text = printed(run(dir, rw, "status"), 0);
     assert!(text.contains(r"$'\x1b[2J\nFORGED'"), "{text}");
     let json: Value = serde_json::from_slice(&run(dir, rw, "status --json").stdout).unwrap();
@@ -168,9 +169,8 @@ fn a_nodes_argument_errors() {
 async fn sql_errors() {
     let cluster = Cluster::start(&[("pg-listen", "127.0.0.1:0")], &[]).await;
     printed(run(cluster.dir.path(), &cluster.rw, "append @ x"), 0);
-    let url = format!("postgres://ann@{}/headwater", cluster.rw.status().await.doors.pg.unwrap());
-    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let url = format!("postgres://ann@{}/headwater", cluster.rw.pg_address().await);
+    let client = connect_sql(&url.parse().unwrap()).await.unwrap();
     let literal = ODD.replace('\'', "''");
     for (statement, expected) in [
         (format!("INSERT INTO consensus VALUES ('{literal}', 0, 'x')"), PRINTED),

@@ -4,124 +4,30 @@ mod faults;
 mod heads;
 mod local;
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_client::Consistency::{self, AtLeast, Bounded, Eventual, Strong};
-use headwater_client::{
-    ChangeKind, Client, Commit, FeedBatch, FeedPosition, HeadMap, Lsn, Options, Outcome, ReadFrom,
-    StateError, View, ViewError, ViewState,
-};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
-use headwater_tests::proxy::{Mode, Proxy};
+use headwater_client::{Commit, HeadMap, Lsn, Options, Outcome, View, ViewError};
+use headwater_tests::cluster::{Cluster, PATIENCE, connect, eventually};
+use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::internal::{NodeExt, committed, seqno, shard as name};
+use headwater_tests::proxy::Mode;
 use tokio::time::timeout;
 
-use crate::commits::support::{committed, name, options, seqno};
-use crate::feed::{STATE_ONLY, on};
-pub(crate) use local::assert_needs_no_node;
-
-/// State that outlasts its view, as a file would. It fails at an entry with the data `fail` or `panic`.
-#[derive(Clone, Default)]
-pub(crate) struct Entries {
-    stored: Arc<Mutex<Stored>>,
-    /// `apply` waits for it.
-    gate: Arc<tokio::sync::Mutex<()>>,
-    skips_gaps: bool,
-}
-
-#[derive(Default)]
-struct Stored {
-    entries: BTreeSet<(String, u64)>,
-    position: Option<FeedPosition>,
-    resets: u32,
-    batches: u32,
-}
-
-impl Entries {
-    fn skipping() -> Entries {
-        Entries { skips_gaps: true, ..Entries::default() }
-    }
-
-    fn stored(&self) -> MutexGuard<'_, Stored> {
-        self.stored.lock().unwrap()
-    }
-
-    fn list(&self) -> Vec<String> {
-        self.stored().entries.iter().map(|(shard, seqno)| format!("{shard} {seqno}")).collect()
-    }
-
-    async fn open(&self, client: &Client) -> View<Entries> {
-        client.session().open_view("v/", self.clone()).await.unwrap()
-    }
-}
-
-impl ViewState for Entries {
-    fn apply(&mut self, batch: &FeedBatch) -> Result<(), StateError> {
-        drop(self.gate.blocking_lock());
-        let mut stored = self.stored();
-        for change in &batch.changes {
-            let (shard, seqno) = (change.shard.to_string(), change.seqno.get());
-            match change.kind {
-                _ if change.data == "fail" => return Err("the disk is full".into()),
-                ChangeKind::Append => {
-                    assert!(stored.entries.insert((shard, seqno)) && change.data != "panic")
-                }
-                _ => stored.entries.retain(|entry| entry.0 != shard || entry.1 > seqno),
-            }
-        }
-        (stored.position, stored.batches) = (Some(batch.position.to_string().parse()?), stored.batches + 1);
-        Ok(())
-    }
-
-    fn position(&self) -> Result<Option<FeedPosition>, StateError> {
-        Ok(self.stored().position.clone())
-    }
-
-    fn reset(&mut self) -> Result<(), StateError> {
-        let mut stored = self.stored();
-        *stored = Stored { resets: stored.resets + 1, ..Stored::default() };
-        Ok(())
-    }
-
-    fn skips_gaps(&self) -> bool {
-        self.skips_gaps
-    }
-}
-
-/// A client that reads only through a proxy.
-async fn proxied(node: &Node) -> (Proxy, Client) {
-    let proxy = Proxy::start(node.address()).await;
-    let client =
-        connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(proxy.address()) })
-            .await;
-    (proxy, client)
-}
-
-async fn write(client: &Client, shard: &str) -> Lsn {
-    client.append(&name(shard), "data".into()).await.unwrap().1
-}
-
-async fn list(view: &View<Entries>, level: Consistency) -> Vec<String> {
-    view.read(level).await.unwrap().list()
-}
+use crate::fixtures::views::{Entries, assert_waits, list, proxied, write};
 
 async fn heads(map: &View<HeadMap>, level: Consistency) -> Vec<String> {
     map.read(level).await.unwrap().iter().map(|(shard, head)| format!("{shard} {}", head.seqno)).collect()
 }
 
-async fn assert_waits<S: 'static>(view: &View<S>, level: Consistency) {
-    let read = timeout(Duration::from_millis(200), view.read(level)).await;
-    assert!(read.is_err(), "{level}: {:?}", read.map(|read| read.map(|state| state.lsn())));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn each_level_sees_its_write_on_each_node_and_a_view_resumes() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
-    let (writer, state, mut count) = (on(&cluster.rw).await, Entries::default(), 0);
+    let (writer, state, mut count) = (cluster.rw.reader().await, Entries::default(), 0);
     for node in cluster.nodes() {
-        let client = on(node).await;
+        let client = node.reader().await;
         let view = client.open_view("v/", state.clone()).await.unwrap();
         for round in 0..25 {
             write(&writer, "v/a").await;
@@ -151,7 +57,7 @@ async fn each_level_sees_its_write_on_each_node_and_a_view_resumes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v1_a_failed_batch_fails_every_later_read() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = on(&cluster.rw).await;
+    let client = cluster.rw.reader().await;
     for (data, cause) in [("fail", "the disk is full"), ("panic", "panicked")] {
         let view = client.open_view(data, Entries::default()).await.unwrap();
         client.append(&name(data), data.into()).await.unwrap();
@@ -168,7 +74,7 @@ async fn v1_a_failed_batch_fails_every_later_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v2_a_view_that_skips_a_gap_shows_no_part_of_a_commit() {
     let cluster = Cluster::start(&[STATE_ONLY], &[]).await;
-    let (writer, (proxy, reader)) = (on(&cluster.rw).await, proxied(&cluster.rw).await);
+    let (writer, (proxy, reader)) = (cluster.rw.reader().await, proxied(&cluster.rw).await);
     write(&writer, "v/first").await;
     let states = [Entries::skipping(), Entries::default()];
     let [view, events] = [states[0].open(&reader).await, states[1].open(&reader).await];
@@ -200,8 +106,8 @@ async fn v2_a_view_that_skips_a_gap_shows_no_part_of_a_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missed_deletion_rebuilds_a_view_once_its_tombstone_has_expired() {
-    let cluster = Cluster::start(&[STATE_ONLY, crate::retention::OFTEN], &[]).await;
-    let (client, state) = (on(&cluster.rw).await, Entries::skipping());
+    let cluster = Cluster::start(&[STATE_ONLY, FREQUENT_RETENTION], &[]).await;
+    let (client, state) = (cluster.rw.reader().await, Entries::skipping());
     write(&client, "v/gone").await;
     state.open(&client).await.close().await;
     // This gap alone could be skipped.
@@ -220,7 +126,7 @@ async fn a_missed_deletion_rebuilds_a_view_once_its_tombstone_has_expired() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v6_a_stalled_view_fails_its_reads_delays_no_commit_and_catches_up_in_few_batches() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, state) = (on(&cluster.rw).await, Entries::default());
+    let (client, state) = (cluster.rw.reader().await, Entries::default());
     let view = state.open(&client.with_deadline(Duration::from_secs(2))).await;
     let gate = state.gate.lock().await;
     for _ in 0..200 {
@@ -235,7 +141,7 @@ async fn v6_a_stalled_view_fails_its_reads_delays_no_commit_and_catches_up_in_fe
 #[tokio::test(flavor = "multi_thread")]
 async fn v7_a_read_guards_a_write() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let client = on(&cluster.ros[0]).await;
+    let client = cluster.ros[0].reader().await;
     let book = async |number| {
         let view = Entries::default().open(&client).await;
         loop {

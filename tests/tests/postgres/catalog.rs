@@ -1,20 +1,15 @@
 //! The catalog's size, and its protection from native writes.
 
-use std::process::Command;
-
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Commit};
-use headwater_protocol::{Consistency, Error, Seqno, ShardName};
-use headwater_tests::cluster::{Cluster, program};
+use headwater_protocol::{Consistency, Error, Seqno};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::internal::{NodeExt, shard};
 use serde_json::json;
 
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, sessions, unrecorded};
-use crate::{PG_LISTEN, pg_address};
-
-fn shard(name: &str) -> ShardName {
-    ShardName::new(name).unwrap()
-}
 
 /// A cluster that can store a catalog of thousands of tables.
 async fn roomy(transports: &[&str]) -> Cluster {
@@ -44,7 +39,7 @@ async fn ddl_keeps_few_versions_of_a_large_catalog() {
     assert_eq!(Vec::from_iter(kept.iter().map(|entry| entry.seqno.get())), Vec::from_iter(9..=14));
     let stored: serde_json::Value = serde_json::from_slice(&kept[5].data).unwrap();
     assert_eq!(stored["tables"].as_array().unwrap().len(), 2512, "it still has format 1");
-    let reader = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    let reader = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
     play(&mut [reader], "0: SELECT count(*) FROM old2499 => 0\n0: SELECT count(*) FROM t3_2 => 0").await;
 }
 
@@ -141,13 +136,10 @@ async fn an_import_restores_the_catalog_and_the_markers() {
     );
     play(&mut sessions::<1>(&source).await, &script).await;
     let own =
-        async |cluster: &Cluster| [Raw::connect_to(&pg_address(&cluster.rw).await, "own").await.unwrap()];
+        async |cluster: &Cluster| [Raw::connect_to(&cluster.rw.pg_address().await, "own").await.unwrap()];
     play(&mut own(&source).await, &format!("0: CREATE TABLE u {COLUMNS}")).await;
     for (command, cluster) in [("export", &source), ("import", &target)] {
-        let mut headwater = Command::new(program("headwater"));
-        headwater.args(["--deadline", "60s", "--nodes", cluster.rw.address(), command]).arg(dir.path());
-        let output = headwater.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        cluster.rw.cli(command).arg(dir.path()).run().await.expect_code(0);
     }
     let script = "0: SELECT sequence_number FROM t WHERE shard = 'a' => -1; 0\n0: SELECT w FROM o => 2";
     play(&mut sessions::<1>(&target).await, script).await;

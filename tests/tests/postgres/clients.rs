@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Node, free_port};
+use headwater_tests::internal::NodeExt;
 use headwater_tests::nodejs;
 
+use crate::cluster;
 use crate::script::unrecorded;
-use crate::{cluster, pg_address};
 
 /// Where their scripts are.
 pub(crate) fn script(name: &str) -> PathBuf {
@@ -52,11 +53,11 @@ async fn psql_runs_interactive_commands() {
     let mut psql = Command::new("psql");
     psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--set=ON_ERROR_STOP=1", "--file"])
         .arg(script("psql.sql"));
-    let out = run(psql, &pg_address(&cluster.rw).await).await;
+    let out = run(psql, &cluster.rw.pg_address().await).await;
     assert_eq!(out.lines().collect::<Vec<_>>(), ["orders|0|\\x6f6e65", "orders|1|two", "rw|rw", "ro0|ro"]);
 
     // Of several addresses it finds the one that takes writes.
-    let (ro, rw) = (pg_address(&cluster.ros[0]).await, pg_address(&cluster.rw).await);
+    let (ro, rw) = (cluster.ros[0].pg_address().await, cluster.rw.pg_address().await);
     let port = |address: &str| address.rsplit_once(':').unwrap().1.to_owned();
     let mut psql = Command::new("psql");
     psql.env("PGTARGETSESSIONATTRS", "read-write").args([
@@ -109,7 +110,7 @@ async fn pgbench_writes_with_prepared_statements() {
     const CLIENTS: usize = 4;
     let cluster = cluster(0).await;
     cluster.history().waive("the entries are written by an unrecorded client");
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     for shard in 0..CLIENTS {
         let first = format!("INSERT INTO consensus VALUES ('{shard}', -1, ''), ('{shard}', 0, '')");
         crate::persist::connect(&address).await.batch_execute(&first).await.unwrap();
@@ -135,7 +136,7 @@ async fn psycopg_works_as_with_postgresql() {
     cluster.history().waive("the entries are written by an unrecorded client");
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", drivers().join("python")).arg(script("psycopg_client.py"));
-    assert_eq!(run(python, &pg_address(&cluster.rw).await).await, "as expected\n");
+    assert_eq!(run(python, &cluster.rw.pg_address().await).await, "as expected\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,7 +148,7 @@ async fn node_postgres_works_as_with_postgresql() {
     cluster.history().waive("the entries are written by an unrecorded client");
     let mut node = Command::new("node");
     node.env("NODE_PATH", drivers().join("node_modules")).arg(script("node_postgres.cjs"));
-    assert_eq!(run(node, &pg_address(&cluster.rw).await).await, "as expected\n");
+    assert_eq!(run(node, &cluster.rw.pg_address().await).await, "as expected\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,13 +159,13 @@ async fn postgres_js_works_with_its_defaults() {
     let cluster = unrecorded(0).await;
     let mut node = Command::new("node");
     node.env("NODE_PATH", drivers().join("node_modules")).arg(script("postgres_js.cjs"));
-    assert_eq!(run(node, &pg_address(&cluster.rw).await).await, "as expected\n");
+    assert_eq!(run(node, &cluster.rw.pg_address().await).await, "as expected\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn libpq_skips_a_node_that_has_no_role_yet() {
     let (cluster, dir) = (cluster(0).await, tempfile::tempdir().unwrap());
-    let (address, rw) = (format!("127.0.0.1:{}", free_port()), pg_address(&cluster.rw).await);
+    let (address, rw) = (format!("127.0.0.1:{}", free_port()), cluster.rw.pg_address().await);
     let (secret, users) = (dir.path().join("secret"), dir.path().join("users.toml"));
     let user = BTreeMap::from([("postgres", User::new(Role::Writer, "", "sesame"))]);
     fs::write(&secret, "0123456789abcdef").unwrap();

@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use headwater_protocol::status::HistoryStatus;
 use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
 
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{in_format_2, play, sessions, summary};
-use crate::{FORMAT_2, PG_LISTEN, pg_address};
 
 const QUOTA: (&str, &str) = ("memory-quota", "128KiB");
 const BEGIN: &str = "0: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
@@ -21,7 +22,7 @@ async fn evicting(transports: &[&str]) -> Cluster {
 }
 
 async fn session(node: &Node) -> [Raw; 1] {
-    [Raw::connect(&pg_address(node).await).await.unwrap()]
+    [Raw::connect(&node.pg_address().await).await.unwrap()]
 }
 
 async fn history(node: &Node) -> HistoryStatus {
@@ -173,7 +174,7 @@ async fn a_portal_reads_the_files_only_as_far_as_it_is_fetched() {
     const BYTES: u64 = 4_000;
     let cluster = evicting(&[]).await;
     fill(&cluster, &["a"], 0..600, BYTES as usize).await;
-    let mut client = connect(&pg_address(&cluster.rw).await).await;
+    let mut client = connect(&cluster.rw.pg_address().await).await;
     let transaction = client.transaction().await.unwrap();
     // A descending scan first has to find out how many entries fit.
     for (order, factor) in [("ASC", 1.2), ("DESC", 2.5)] {
@@ -207,7 +208,7 @@ async fn h7_unreadable_files_fail_only_the_statements_that_need_them() {
     fill(&cluster, &["a"], 3..100, 3000).await;
     let (dir, away) = (cluster.rw.data_dir().join("history"), cluster.dir.path().join("away"));
     fs::rename(&dir, &away).unwrap();
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let error = client.query("SELECT * FROM consensus", &[]).await.unwrap_err();
     assert!(error.as_db_error().unwrap().message().contains("cannot read its history"), "{error:?}");
     let script = "

@@ -2,10 +2,11 @@
 //!
 //! `cargo test -p headwater-tests --test postgres same -- --nocapture` shows all that differ, and why.
 
+use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
+use crate::cluster;
 use crate::raw::Raw;
-use crate::{cluster, pg_address};
 
 /// Statements, each up to a `;` at the end of a line. Before one may stand `-- with: a | 1`, its parameters, and `-- differs:` with the reason.
 const STATEMENTS: &str = include_str!("statements.sql");
@@ -47,7 +48,7 @@ async fn answers(to: &mut Raw, statement: &Statement) -> Vec<String> {
 async fn statement_results_match_postgresql() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), cluster(0));
     let mut theirs = Raw::connect(postgresql.address()).await.unwrap();
-    let mut ours = Raw::connect(&pg_address(&cluster.rw).await).await.unwrap();
+    let mut ours = Raw::connect(&cluster.rw.pg_address().await).await.unwrap();
     let (mut explained, mut wrong) = (0, 0);
     let statements = statements();
     for statement in &statements {

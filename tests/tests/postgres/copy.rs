@@ -5,11 +5,11 @@ use std::process::Command;
 
 use bytes::Bytes;
 use futures_util::SinkExt;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::clients::run;
 use crate::persist::{Persist, Wrote, connect};
-use crate::pg_address;
 use crate::script::{COLUMNS, unrecorded};
 
 /// Runs a shell command. `$FROM` and `$TO` are the URLs of two servers.
@@ -39,7 +39,7 @@ pub(crate) fn documented(n: usize) -> &'static str {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consensus_table_moves_from_postgresql_and_back() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
-    let (theirs, ours) = (postgresql.address(), &*pg_address(&cluster.rw).await);
+    let (theirs, ours) = (postgresql.address(), &*cluster.rw.pg_address().await);
     let client = connect(theirs).await;
     for n in 0..3 {
         let output = shell(&format!("({}) 2>&1; echo status $?", documented(n)), theirs, ours).await;
@@ -80,7 +80,7 @@ async fn a_consensus_table_moves_from_postgresql_and_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_fails_writes_nothing() {
     let cluster = unrecorded(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let copy = async |last: &'static str| {
         let mut sink =
             pin!(client.copy_in("COPY consensus (sequence_number, shard, data) FROM STDIN").await?);

@@ -1,18 +1,19 @@
 //! Connections beyond the node's limits.
 
 use headwater_tests::cluster::{Cluster, eventually};
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::PG_LISTEN;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::raw::Raw;
-use crate::{PG_LISTEN, pg_address};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_excess_connection_gets_53300_and_can_still_cancel() {
     let cluster = Cluster::start(&[PG_LISTEN, ("connections-max", "8"), ("deadline", "5m")], &[]).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let (mut client, mut held) = (Raw::connect(&address).await.unwrap(), Vec::new());
     // Permits of connections that have just closed may become free at any time.
     while held.len() < 7 {

@@ -8,6 +8,8 @@ use headwater_client::{Promotion, ShardName};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::status::NodeReport;
 use headwater_tests::cluster::{Cluster, eventually};
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::PG_LISTEN;
 use headwater_tests::promotion::promote;
 use headwater_tests::proxy::{Mode, Proxy};
 use tokio_postgres::error::SqlState;
@@ -16,7 +18,6 @@ use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, summary};
 use crate::session::switch_over;
-use crate::{PG_LISTEN, pg_address};
 
 const FORWARDS: (&str, &str) = ("pg-forward-writes", "on");
 /// Enough for a statement to reach its node. If it takes longer, a test checks less, but does not fail.
@@ -41,7 +42,7 @@ async fn start(commit: &str) -> (Cluster, Vec<Raw>) {
 }
 
 async fn sessions_on_all(cluster: &Cluster) -> Vec<Raw> {
-    join_all(cluster.nodes().map(async |node| Raw::connect(&pg_address(node).await).await.unwrap())).await
+    join_all(cluster.nodes().map(async |node| Raw::connect(&node.pg_address().await).await.unwrap())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +137,7 @@ async fn native_shards_do_not_revive_a_table_that_another_node_has_dropped() {
             let shard = ShardName::new(&format!("{prefix}{key}")).unwrap();
             // The extended protocol, so that the catalog is not read again to prepare the statement.
             let statement = statement.replace("TABLE", table).replace("KEY", &key);
-            let client = connect(&pg_address(nodes.cluster.nodes().nth(user).unwrap()).await).await;
+            let client = connect(&nodes.cluster.nodes().nth(user).unwrap().pg_address().await).await;
             let prepared = client.prepare(&statement).await.unwrap();
 
             if user == 1 {

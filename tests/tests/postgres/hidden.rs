@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::FORMAT_2;
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
@@ -9,7 +11,6 @@ use tokio_postgres::types::Type;
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, in_format_2, play, sessions, summary, unrecorded};
-use crate::{FORMAT_2, pg_address};
 
 const ALL: &str = "shard, sequence_number, lsn, commit_step, commit_time";
 
@@ -22,7 +23,7 @@ async fn every_node_reports_the_lsn_and_time_of_the_commit() {
     let during = start..=SystemTime::now();
     let lsn: i64 = summary(&writer.query("SHOW headwater.lsn").await).parse().unwrap();
     for node in cluster.nodes() {
-        let client = connect(&pg_address(node).await).await;
+        let client = connect(&node.pg_address().await).await;
         let sql = "SELECT lsn, commit_step, commit_time FROM consensus WHERE commit_time >= $1 AND lsn = $2";
         let rows = client.query(sql, &[&start, &lsn]).await.unwrap();
         let found =
@@ -158,7 +159,7 @@ async fn the_last_day_and_leap_seconds_match_postgresql() {
 #[tokio::test]
 async fn a_parameter_without_a_time_zone_gets_a_hint() {
     let cluster = unrecorded(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     for declared in [Type::TIMESTAMP, Type::DATE] {
         let sql = "SELECT * FROM consensus WHERE commit_time > $1";
         let error = client.prepare_typed(sql, &[declared]).await.unwrap_err();
@@ -205,7 +206,7 @@ async fn they_are_read_only_and_yield_to_other_names() {
     );
     play(&mut session, &script).await;
 
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let prepared = client.prepare("SELECT lsn FROM t").await.unwrap();
     let script = "
         0: DROP TABLE t; CREATE TABLE t (shard text, lsn bigint, data bytea, PRIMARY KEY (shard, lsn))

@@ -3,11 +3,12 @@
 use std::process::Command;
 
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::clients::{drivers, run, script};
+use crate::cluster;
 use crate::raw::Raw;
-use crate::{cluster, pg_address};
 
 /// Both servers, with the same tables.
 async fn servers() -> (PostgreSql, Cluster) {
@@ -41,7 +42,7 @@ async fn psql_describes_tables_as_on_postgresql() {
         expected.contains(r#"PRIMARY KEY, btree ("Key", "order")"#) && !expected.contains("ERROR"),
         "{expected}"
     );
-    let found = describe(&pg_address(&cluster.rw).await).await;
+    let found = describe(&cluster.rw.pg_address().await).await;
     assert!(found == expected, "PostgreSQL:\n{expected}\nHeadwater:\n{found}");
 }
 
@@ -49,10 +50,10 @@ async fn psql_describes_tables_as_on_postgresql() {
 async fn psql_lists_databases_and_table_details_on_a_replica() {
     let cluster = cluster(1).await;
     cluster.history().waive("only the catalog is written");
-    Raw::connect(&pg_address(&cluster.rw).await).await.unwrap().query("CREATE DATABASE shop").await;
+    Raw::connect(&cluster.rw.pg_address().await).await.unwrap().query("CREATE DATABASE shop").await;
     let mut psql = psql();
     psql.args(["--tuples-only", "--command", r"\dt+", "--command", r"\l s*"]);
-    let out = run(psql, &pg_address(&cluster.ros[0]).await).await;
+    let out = run(psql, &cluster.ros[0].pg_address().await).await;
     let [table, database] = out.lines().collect::<Vec<_>>()[..] else { panic!("{out}") };
     assert_eq!(table, "public|consensus|table||permanent|||");
     assert!(database.starts_with("shop||UTF8|"), "{database}");
@@ -71,7 +72,7 @@ async fn sqlalchemy_works_with_its_defaults() {
         };
         let expected = output(postgresql.address()).await;
         assert!(expected.contains("[('a', 2), ('ab', 0), ('b', 1)]"), "{expected}");
-        assert_eq!(output(&pg_address(&cluster.rw).await).await, expected, "{driver}");
+        assert_eq!(output(&cluster.rw.pg_address().await).await, expected, "{driver}");
     }
 }
 
@@ -82,7 +83,7 @@ async fn other_catalog_queries_are_refused() {
     const TYPE: &str = "SELECT typname AS name, oid, typarray AS array_oid, oid::regtype::text AS regtype,
                         typdelim AS delimiter FROM pg_type t WHERE t.oid = to_regtype($1) ORDER BY t.oid";
     let cluster = cluster(0).await;
-    let mut raw = Raw::connect(&pg_address(&cluster.rw).await).await.unwrap();
+    let mut raw = Raw::connect(&cluster.rw.pg_address().await).await.unwrap();
     let answered = raw.query(&format!("select C.RELNAME /* name */ {TABLES} WHERE c.relkind = 'r';")).await;
     assert_eq!(answered[1..], ["row consensus", "done SELECT 1", "ready Idle"]);
     assert!(raw.execute(TYPE, &["hstore"]).await.contains(&"done SELECT 0".into()));

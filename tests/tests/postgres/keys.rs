@@ -1,7 +1,8 @@
 //! Values of the key column, and lists and ranges of them. `statements.sql` compares their results with PostgreSQL's.
 
+use headwater_tests::internal::NodeExt;
+
 use crate::persist::connect;
-use crate::pg_address;
 use crate::script::{play, sessions, summary, unrecorded};
 
 #[tokio::test]
@@ -28,7 +29,7 @@ async fn nul_is_rejected_in_text_but_stored_names_stay_readable() {
 #[tokio::test]
 async fn binary_arrays_and_long_bounds_select_shards() {
     let cluster = unrecorded(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let longest = "é".repeat(512);
     client
         .execute("INSERT INTO consensus VALUES ('a', 0, ''), ('b', 0, ''), ($1, 0, '')", &[&longest])

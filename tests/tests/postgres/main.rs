@@ -27,17 +27,8 @@ mod batches;
 mod materialize;
 mod forwarding;
 
-use headwater_tests::cluster::{Cluster, Node};
-
-/// Enables the PostgreSQL listener.
-const PG_LISTEN: (&str, &str) = ("pg-listen", "127.0.0.1:0");
-
-/// Keeps a new cluster in the log format whose entries have no LSNs.
-const FORMAT_2: (&str, &str) = ("log-format-max", "2");
-
-async fn pg_address(node: &Node) -> String {
-    node.status().await.doors.pg.expect("the PostgreSQL listener is enabled")
-}
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::flags::PG_LISTEN;
 
 /// An RW and `ros` ROs, each with a PostgreSQL listener.
 async fn cluster(ros: usize) -> Cluster {

@@ -1,12 +1,12 @@
 //! Replays what Materialize's consensus and timestamp oracle send. Materialize itself is not run.
 
 use futures_util::future::join_all;
+use headwater_tests::internal::{NodeExt, connect_sql};
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{Client, Config};
 
 use crate::copy::{documented, shell};
-use crate::pg_address;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, sessions, summary, unrecorded};
 
@@ -35,8 +35,7 @@ async fn connect(ro: &str, rw: &str, schema: &str) -> Client {
     let (host, port) = rw.rsplit_once(':').unwrap();
     url = url.replace("rw:7700", ro).replace("host=ro-1&port=7701", &format!("host={host}&port={port}"));
     let config: Config = url.parse().unwrap();
-    let (client, connection) = config.connect(NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let client = connect_sql(&config).await.unwrap();
     client
         .batch_execute("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE")
         .await
@@ -48,7 +47,7 @@ async fn connect(ro: &str, rw: &str, schema: &str) -> Client {
 async fn consensus_can_be_dropped_and_recreated() {
     let cluster = unrecorded(1).await;
     let client =
-        connect(&pg_address(&cluster.ros[0]).await, &pg_address(&cluster.rw).await, "consensus").await;
+        connect(&cluster.ros[0].pg_address().await, &cluster.rw.pg_address().await, "consensus").await;
     create(&client, "consensus", "consensus", COLUMNS).await;
     let first =
         client.prepare("INSERT INTO consensus VALUES ('key', -1, ''), ('key', 0, 'abc')").await.unwrap();
@@ -71,7 +70,7 @@ async fn the_oracle_gives_each_timestamp_once_and_keeps_no_history() {
     const START: u64 = u64::MAX - 1000;
     let cluster = unrecorded(1).await;
     let client =
-        connect(&pg_address(&cluster.ros[0]).await, &pg_address(&cluster.rw).await, "tsoracle").await;
+        connect(&cluster.ros[0].pg_address().await, &cluster.rw.pg_address().await, "tsoracle").await;
     let exists = "SELECT EXISTS (SELECT * FROM information_schema.tables WHERE table_name = 'timestamp_oracle' AND table_schema = CURRENT_SCHEMA);";
     assert!(!client.query_one(exists, &[]).await.unwrap().get::<_, bool>("exists"));
     create(&client, "tsoracle", "timestamp_oracle", ORACLE).await;
@@ -112,7 +111,7 @@ async fn the_oracle_gives_each_timestamp_once_and_keeps_no_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guide_moves_both_tables_from_their_schemas() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
-    let (theirs, ours) = (postgresql.address(), &*pg_address(&cluster.rw).await);
+    let (theirs, ours) = (postgresql.address(), &*cluster.rw.pg_address().await);
     let layout = format!(
         "CREATE SCHEMA consensus; CREATE TABLE consensus.consensus {COLUMNS};
          CREATE SCHEMA tsoracle; CREATE TABLE tsoracle.timestamp_oracle {ORACLE};

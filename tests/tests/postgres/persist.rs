@@ -7,8 +7,9 @@ use headwater_client::{Cas, ClientError, Head, Scan};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Entry, Error, Lsn, Seqno, Served, ShardName};
 use headwater_tests::history::Recorder;
+use headwater_tests::internal::connect_sql;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, NoTls, Row, Statement};
+use tokio_postgres::{Client, Config, Row, Statement};
 
 /// What a write came to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,9 +33,7 @@ pub(crate) async fn connect(address: &str) -> Client {
     let mut config = Config::new();
     config.host(host).port(port.parse().unwrap()).user("postgres").dbname("postgres");
     config.connect_timeout(Duration::from_secs(60));
-    let (client, connection) = config.connect(NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
+    connect_sql(&config).await.unwrap()
 }
 
 impl Persist {

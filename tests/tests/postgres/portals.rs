@@ -1,10 +1,10 @@
 //! When a portal takes its snapshot, and when it ends. PostgreSQL must give the same results.
 
+use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{Bind, Execute, Parse, Sync};
 
-use crate::pg_address;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, summary, unrecorded};
 
@@ -29,7 +29,7 @@ async fn a_portal_has_the_rows_from_when_it_was_bound() {
         "0: DROP TABLE IF EXISTS t; CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, ''), ('a', 1, '')"
     );
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
-    for address in [postgresql.address(), &pg_address(&cluster.rw).await] {
+    for address in [postgresql.address(), &cluster.rw.pg_address().await] {
         let mut sessions = [Raw::connect(address).await.unwrap(), Raw::connect(address).await.unwrap()];
         for (begin, query, meanwhile, expected) in [
             ("BEGIN", ROWS, &*format!("0: {ADD}"), "0; 1"),
@@ -63,7 +63,7 @@ async fn a_portal_has_the_rows_from_when_it_was_bound() {
 #[tokio::test]
 async fn reading_ahead_saves_a_small_result_and_does_not_limit_large_ones() {
     let cluster = unrecorded(0).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let mut sessions = [Raw::connect(&address).await.unwrap(), Raw::connect(&address).await.unwrap()];
     let fetch_one = |portal: &str| Message::Execute(Execute::new(Some(portal.into()), 1));
     for seqno in 0..200 {

@@ -2,11 +2,12 @@
 
 use futures_util::future::join_all;
 use headwater_protocol::{Seqno, ShardName};
+use headwater_tests::internal::NodeExt;
 
 use headwater_tests::postgresql::PostgreSql;
 
+use crate::cluster;
 use crate::persist::{Persist, Wrote};
-use crate::{cluster, pg_address};
 
 const WRITERS: usize = 8;
 const ROUNDS: i64 = 40;
@@ -38,7 +39,7 @@ async fn races_end_as_on_postgresql() {
     cluster.history().waive("the entries are written by an unrecorded client");
     let table = "CREATE TABLE consensus (shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))";
     crate::persist::connect(postgresql.address()).await.batch_execute(table).await.unwrap();
-    assert_eq!(race(&pg_address(&cluster.rw).await).await, race(postgresql.address()).await);
+    assert_eq!(race(&cluster.rw.pg_address().await).await, race(postgresql.address()).await);
 }
 
 /// persist's promise to itself: after a mismatch a scan shows what was written instead, whichever node it goes to.
@@ -50,8 +51,8 @@ async fn after_a_mismatch_every_node_shows_the_winning_write() {
         let (cluster, shard) = (&cluster, &shard);
         async move {
             let recorder = cluster.history().recorder(&format!("PostgreSQL client {i}"));
-            let writer = Persist::connect(&pg_address(&cluster.rw).await).await;
-            let reader = Persist::connect(&pg_address(&cluster.ros[i % 2]).await).await;
+            let writer = Persist::connect(&cluster.rw.pg_address().await).await;
+            let reader = Persist::connect(&cluster.ros[i % 2].pg_address().await).await;
             let (mut expected, mut mismatches) = (None, 0);
             while expected.is_none_or(|seqno: Seqno| seqno.get() < 300) {
                 let data = format!("{i} after {expected:?}").into();

@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use headwater_tests::cluster::{Cluster, Node, program};
+use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::internal::{NodeExt, with_stacks};
 use tokio_postgres::error::SqlState;
 
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{play, sessions, summary};
-use crate::{FORMAT_2, PG_LISTEN, pg_address};
 
 /// Settings for commits of up to 2 MiB.
 const FLAGS: [(&str, &str); 4] =
@@ -42,7 +43,7 @@ pub(crate) async fn load(
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_merge_in_key_order() {
     let cluster = roomy(0).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let row = |n| match n % 2 {
         0 => format!("s{n:04}\t-1\t\ns{n:04}\t0\ta\ns{n:04}\t1\tb"),
         _ => format!("s{n:04}\t{n}\tc"),
@@ -89,7 +90,7 @@ async fn a_listing_is_one_snapshot_in_format_2() {
 
 /// Every transaction of the writer keeps the totals, so only a result that mixes two states has others.
 async fn list_beside_changes(cluster: Cluster) {
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let [mut writer] = sessions(&cluster).await;
     let create = "CREATE TABLE o (k text PRIMARY KEY, a numeric(20,0), b numeric(20,0))";
     assert_eq!(summary(&writer.query(create).await), "CREATE TABLE");
@@ -111,7 +112,7 @@ async fn list_beside_changes(cluster: Cluster) {
     let moved = format!("SELECT count(*) FROM consensus WHERE shard = ANY('{{{}}}')", pairs.join(","));
     let reads = async {
         for node in [&cluster.rw, &cluster.ros[0]] {
-            let mut reader = Raw::connect(&pg_address(node).await).await.unwrap();
+            let mut reader = Raw::connect(&node.pg_address().await).await.unwrap();
             for _ in 0..3 {
                 assert_eq!(summary(&reader.query("SELECT count(*) FROM consensus").await), "12000");
                 assert_eq!(summary(&reader.query(&moved).await), "5000");
@@ -146,7 +147,7 @@ async fn a_failed_listing_is_validated_at_the_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_row_arrives_whole_in_every_encoding() {
     let cluster = roomy(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let data: Vec<u8> = b"a\\\n\xff\t".iter().copied().cycle().take(300_005).collect();
     client.execute("INSERT INTO consensus VALUES ('a', 0, $1)", &[&data]).await.unwrap();
     let select = "SELECT shard, NULL, data, sequence_number FROM consensus";
@@ -172,15 +173,8 @@ async fn a_large_row_arrives_whole_in_every_encoding() {
 async fn a_sort_holds_only_its_limit_and_fails_if_that_does_not_fit() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = Node::rw(dir.path(), "rw");
-    let stacks = 8 * (std::thread::available_parallelism().unwrap().get() + 1).max(3);
-    rw.run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/memory/limited"))
-        .set_variable("PROGRAM", program("rw-node"))
-        .set_variable("ULIMIT", format!("-d {}", (160 + stacks) << 10));
-    for (flag, value) in FLAGS {
-        rw.set(flag, value);
-    }
-    rw.start().await;
-    let address = pg_address(&rw).await;
+    rw.limit_memory("rw-node", 'd', with_stacks(160)).set_flags(&FLAGS).start().await;
+    let address = rw.pg_address().await;
     load(&address, "consensus", 0..30_000, |n| format!("a\t{n}\t")).await;
     let mut client = connect(&address).await;
     // A row takes about 3 KiB.

@@ -1,9 +1,11 @@
 //! Interleaves the statements of several sessions, and checks each result.
 
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
 
+use crate::cluster;
 use crate::raw::Raw;
-use crate::{FORMAT_2, PG_LISTEN, cluster, pg_address};
 
 /// The columns of a standard table.
 pub(crate) const COLUMNS: &str =
@@ -27,7 +29,7 @@ pub(crate) async fn in_format_2(ros: usize) -> Cluster {
 pub(crate) async fn sessions<const N: usize>(cluster: &Cluster) -> [Raw; N] {
     let mut sessions = Vec::new();
     for _ in 0..N {
-        sessions.push(Raw::connect(&pg_address(&cluster.rw).await).await.unwrap());
+        sessions.push(Raw::connect(&cluster.rw.pg_address().await).await.unwrap());
     }
     sessions.try_into().ok().unwrap()
 }

@@ -6,15 +6,17 @@ use std::fs;
 use headwater_client::Promotion;
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port};
+use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::internal::{NodeExt, connect_sql};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, Error, NoTls};
+use tokio_postgres::{Client, Config, Error};
 
+use crate::cluster;
 use crate::persist::{Persist, Wrote, connect};
 use crate::raw::Raw;
 use crate::script::summary;
-use crate::{PG_LISTEN, cluster, pg_address};
 
 fn code(error: &Error) -> &SqlState {
     error.code().unwrap_or_else(|| panic!("{error:?}"))
@@ -30,7 +32,7 @@ pub(crate) async fn switch_over(cluster: &Cluster, to: &str) {
 async fn a_session_ends_with_the_role_on_which_it_depends() {
     let cluster = Cluster::start_of_equals(&[PG_LISTEN, ("deadline", "5m")], &["shm"]).await;
     cluster.history().waive("the entries are written by an unrecorded client");
-    let addresses = [pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await];
+    let addresses = [cluster.rw.pg_address().await, cluster.ros[0].pg_address().await];
     let (before, after) = (Persist::connect(&addresses[0]).await, Persist::connect(&addresses[1]).await);
     assert_eq!(before.compare_and_set("a", None, b"one").await, Wrote::Committed);
     let write = "INSERT INTO consensus VALUES ('a', 1, 'two')";
@@ -67,7 +69,7 @@ async fn a_session_ends_with_the_role_on_which_it_depends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_ends_sessions_gracefully() {
     let mut cluster = cluster(0).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let (mut idle, mut busy) = (Raw::connect(&address).await.unwrap(), Raw::connect(&address).await.unwrap());
     busy.query("SET headwater.consistency = 'at-least:1000000'").await;
     // Once it is sent it is answered, whether the node has seen it by then or not.
@@ -82,7 +84,7 @@ async fn a_shutdown_ends_sessions_gracefully() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_survives_a_cancelled_read() {
     let cluster = Cluster::start(&[PG_LISTEN, ("deadline", "5m")], &[]).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let mut client = Raw::connect(&address).await.unwrap();
     client.query("SET headwater.consistency = 'at-least:1000000'").await;
     let read = "SELECT max(sequence_number) FROM consensus WHERE shard = 'a'";
@@ -117,8 +119,7 @@ async fn sessions_are_authenticated_and_authorized() {
     let connect = async |user: &str, password: &str| {
         let mut config = Config::new();
         config.host("127.0.0.1").port(port).user(user).password(password).dbname("any");
-        let (client, connection) = config.connect(NoTls).await?;
-        tokio::spawn(connection);
+        let client = connect_sql(&config).await?;
         Ok::<_, Error>(client)
     };
     for (user, password) in [("reader", "Sesame"), ("nobody", "sesame"), ("node", "sesame")] {
@@ -158,7 +159,7 @@ async fn sessions_are_authenticated_and_authorized() {
 async fn large_results_arrive_complete() {
     let cluster = cluster(0).await;
     cluster.history().waive("the entries are written by an unrecorded client");
-    let mut client = connect(&pg_address(&cluster.rw).await).await;
+    let mut client = connect(&cluster.rw.pg_address().await).await;
     let data = vec![7u8; 16 << 10];
     let entries = (9 << 20) / data.len() as i64;
     let insert = client.prepare("INSERT INTO consensus VALUES ($1, $2, $3)").await.unwrap();
@@ -192,7 +193,7 @@ async fn large_results_arrive_complete() {
 async fn the_memory_of_a_sessions_portals_is_bounded() {
     let cluster = cluster(0).await;
     cluster.history().waive("the entries are written by an unrecorded client");
-    let mut client = connect(&pg_address(&cluster.rw).await).await;
+    let mut client = connect(&cluster.rw.pg_address().await).await;
     let insert = client.prepare("INSERT INTO consensus VALUES ('a', $1, $2)").await.unwrap();
     for seqno in 0..100i64 {
         client.execute(&insert, &[&seqno, &vec![7u8; 16 << 10]]).await.unwrap();
@@ -221,7 +222,7 @@ async fn the_memory_of_a_sessions_portals_is_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_oversized_message_is_skipped() {
     let cluster = cluster(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let insert = client.prepare("INSERT INTO consensus VALUES ('a', 0, $1)").await.unwrap();
     for (bytes, expected) in
         [(17 << 10, SqlState::INVALID_PARAMETER_VALUE), (4 << 20, SqlState::PROGRAM_LIMIT_EXCEEDED)]
@@ -239,7 +240,7 @@ async fn an_oversized_message_is_skipped() {
 async fn a_delete_with_a_null_lower_bound_removes_nothing() {
     let cluster = cluster(0).await;
     cluster.history().waive("the entries are written by an unrecorded client");
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     for seqno in 0..2 {
         let insert = format!("INSERT INTO consensus VALUES ('a', {seqno}, '')");
         client.batch_execute(&insert).await.unwrap();
@@ -257,7 +258,7 @@ async fn a_node_that_stepped_down_rejects_strong_reads() {
     let cluster = cluster(1).await;
     cluster.history().waive("the entry is written by an unrecorded client");
     // A session that begins on an RO outlives the RW role.
-    let mut raw = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    let mut raw = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
     switch_over(&cluster, "ro0").await;
     raw.query("INSERT INTO consensus VALUES ('a', 0, '')").await;
     raw.query("SET statement_timeout = '500ms'").await;
@@ -280,7 +281,7 @@ async fn an_unknown_outcome_is_reported_as_unknown() {
     for (default, sql) in [("received 1", insert), ("local", &in_block)] {
         let cluster = Cluster::start(&[PG_LISTEN, ("commit", default), ("deadline", "200ms")], &[]).await;
         cluster.history().waive("the entry is written by an unrecorded client");
-        let mut raw = Raw::connect(&pg_address(&cluster.rw).await).await.unwrap();
+        let mut raw = Raw::connect(&cluster.rw.pg_address().await).await.unwrap();
         let answers = raw.query(sql).await;
         assert_eq!(answers[answers.len() - 2..], ["error 40003", "ready Idle"], "{answers:?}");
     }
@@ -291,8 +292,8 @@ async fn an_unknown_outcome_is_reported_as_unknown() {
 async fn sql_requests_count_in_the_nodes_statistics() {
     let cluster = cluster(1).await;
     cluster.history().waive("the entry is written by an unrecorded client");
-    let mut rw = Raw::connect(&pg_address(&cluster.rw).await).await.unwrap();
-    let mut ro = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    let mut rw = Raw::connect(&cluster.rw.pg_address().await).await.unwrap();
+    let mut ro = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
     let write = "INSERT INTO consensus VALUES ('a', 0, '')";
     assert_eq!(ro.query(write).await, ["error 25006", "ready Idle"]);
     assert_eq!(rw.query(write).await, ["done INSERT 0 1", "ready Idle"]);
@@ -308,7 +309,7 @@ async fn sql_requests_count_in_the_nodes_statistics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unauthenticated_connections_time_out() {
     let cluster = cluster(0).await;
-    let address = pg_address(&cluster.rw).await;
+    let address = cluster.rw.pg_address().await;
     let silent = async {
         let mut stream = TcpStream::connect(&address).await.unwrap();
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);

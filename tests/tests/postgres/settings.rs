@@ -1,8 +1,8 @@
 //! Session settings that change what the node does.
 
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::flags::PG_LISTEN;
 
-use crate::PG_LISTEN;
 use crate::raw::Raw;
 use crate::script::{play, sessions, unrecorded};
 

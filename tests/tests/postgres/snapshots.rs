@@ -1,6 +1,8 @@
 //! What a transaction's snapshot outlasts (R8), and what ends it.
 
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::PG_LISTEN;
 use headwater_tests::proxy::Mode;
 use tokio_postgres::error::SqlState;
 
@@ -9,13 +11,12 @@ use crate::raw::Raw;
 use crate::reads::{load, roomy};
 use crate::script::{COLUMNS, play, sessions, unrecorded};
 use crate::session::switch_over;
-use crate::{PG_LISTEN, pg_address};
 
 /// There are more shards than a transaction remembers.
 #[tokio::test(flavor = "multi_thread")]
 async fn r8_appends_fail_no_read() {
     let cluster = roomy(1).await;
-    let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
     let mut others = [Raw::connect(&rw).await.unwrap(), Raw::connect(&ro).await.unwrap()];
     load(&rw, "consensus", 0..5_100, |n| format!("s{n}\t0\tx")).await;
     play(&mut others, "0: DELETE FROM consensus WHERE shard = 's0'").await;
@@ -126,7 +127,7 @@ async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts()
     ro.start().await;
     ro.attached().await;
     let [writer] = sessions(&cluster).await;
-    let mut both = [writer, Raw::connect(&pg_address(&ro).await).await.unwrap()];
+    let mut both = [writer, Raw::connect(&ro.pg_address().await).await.unwrap()];
     let read = "SELECT sequence_number FROM consensus WHERE shard";
     let script = format!(
         "0: INSERT INTO consensus VALUES ('same', 0, ''), ('seen', 0, ''), ('grown', 0, ''), ('cut', 0, ''), ('gone', 0, '')
@@ -158,7 +159,7 @@ async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_outlasts_a_promotion_but_not_a_step_down() {
     let cluster = roomy(1).await;
-    let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
     load(&rw, "consensus", 0..300, |n| format!("a\t{n}\t")).await;
     // Only sessions that began on an RO outlive a step-down.
     let (mut sessions, mut client) = (vec![Raw::connect(&ro).await.unwrap()], connect(&ro).await);

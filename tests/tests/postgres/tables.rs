@@ -1,16 +1,16 @@
 //! Databases, and tables that are dropped and created again.
 
 use headwater_protocol::{Consistency, ShardName};
+use headwater_tests::internal::NodeExt;
 
 use crate::persist::connect;
-use crate::pg_address;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, sessions, unrecorded};
 
 #[tokio::test]
 async fn a_created_database_is_separate_and_other_names_share_one() {
     let cluster = unrecorded(1).await;
-    let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
     let script = "
         0: INSERT INTO consensus VALUES ('shared', 0, '')
         0: CREATE DATABASE own => CREATE DATABASE
@@ -39,7 +39,7 @@ async fn a_created_database_is_separate_and_other_names_share_one() {
 #[tokio::test]
 async fn a_prepared_statement_follows_its_table_through_a_drop() {
     let cluster = unrecorded(0).await;
-    let client = connect(&pg_address(&cluster.rw).await).await;
+    let client = connect(&cluster.rw.pg_address().await).await;
     let mut other: [Raw; 1] = sessions(&cluster).await;
     play(&mut other, &format!("0: CREATE TABLE t {COLUMNS}")).await;
     let insert = client.prepare("INSERT INTO t VALUES ('a', $1, '')").await.unwrap();

@@ -1,11 +1,11 @@
 //! Transactions of concurrent sessions. `statements.sql` compares those of one session with PostgreSQL's.
 
 use futures_util::future::join_all;
+use headwater_tests::internal::NodeExt;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{Bind, Execute, Flush, Parse, Sync};
 
 use crate::persist::connect;
-use crate::pg_address;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, in_format_2, play, sessions, summary, unrecorded};
 
@@ -91,9 +91,9 @@ async fn read_committed_fails_only_if_its_writes_no_longer_fit() {
 async fn repeatable_read_in_format_2_sees_one_snapshot_or_fails() {
     let cluster = in_format_2(1).await;
     let [writer] = sessions(&cluster).await;
-    let reader = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    let reader = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
     // An RO that has not applied a write yet can still serve the snapshot. This session's strong reads wait for it.
-    let barrier = Raw::connect(&pg_address(&cluster.ros[0]).await).await.unwrap();
+    let barrier = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
     let script = "
         0: INSERT INTO consensus VALUES ('a', 0, 'x'), ('b', 0, 'x')
         1: BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM consensus WHERE shard = 'a' => 1
@@ -167,7 +167,7 @@ async fn a_transaction_is_limited_to_one_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_multi_row_inserts_are_atomic_on_every_node() {
     let cluster = unrecorded(1).await;
-    let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
     let write = async |_| {
         let (writer, reader, mut won) = (connect(&rw).await, connect(&ro).await, 0);
         for seqno in 0..30i64 {
@@ -188,7 +188,7 @@ async fn racing_multi_row_inserts_are_atomic_on_every_node() {
 #[tokio::test]
 async fn the_common_statements_take_one_request_each() {
     let cluster = unrecorded(0).await;
-    let persist = crate::persist::Persist::connect(&pg_address(&cluster.rw).await).await;
+    let persist = crate::persist::Persist::connect(&cluster.rw.pg_address().await).await;
     persist.client.batch_execute("SET default_transaction_isolation = serializable").await.unwrap();
     let requests = async || {
         let timings = cluster.rw.status().await.timings;

@@ -9,21 +9,14 @@ use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
 use headwater_protocol::frame::{self, Frame, Outgoing};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::v2::{Request, RequestFrame, Response};
-use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Seqno, Served, ShardInfo, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served, ShardInfo};
+use headwater_tests::internal::{seqno, shard};
 
 use crate::client_protocol::{bytes, replay};
 use crate::support::fixture_value;
 
 const FILE: &str = "client-frames-2.txt";
 const ID: u64 = 7;
-
-pub(crate) fn shard(name: &str) -> ShardName {
-    ShardName::new(name).unwrap()
-}
-
-pub(crate) fn seqno(number: u64) -> Seqno {
-    Seqno::new(number).unwrap()
-}
 
 /// Sends one request on a new protocol 2 connection.
 pub(crate) fn call(node: &Node, deadline_ms: u32, request: Request) -> Response {

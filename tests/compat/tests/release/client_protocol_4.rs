@@ -8,8 +8,9 @@ use headwater_protocol::request_id::{Attempt, RequestId};
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_protocol::v2::{Request, Response};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
+use headwater_tests::internal::{seqno, shard};
 
-use crate::client_protocol_2::{assert_request, assert_response, seqno, shard};
+use crate::client_protocol_2::{assert_request, assert_response};
 
 const FILE: &str = "client-frames-4.txt";
 const LSN: Lsn = Lsn::new(64);

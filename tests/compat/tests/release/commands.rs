@@ -8,15 +8,17 @@ use std::process::Command;
 use headwater_harness::cluster::{Cluster, Node, in_new_network, program};
 use headwater_harness::history::{Call, Case};
 use headwater_protocol::ShardName;
+use headwater_tests::internal::Process;
+use rustix::process::Signal;
 
 use crate::pins::{self, Facts, fields};
-use crate::support::{LONG_LEASE, Process, cli, closed_address, command, succeed, unpack};
+use crate::support::{LONG_LEASE, cli, closed_address, command, succeed, unpack_format_1};
 
 const PINS: &str = "commands.txt";
 
 /// Checks the remaining output and the exit code of a command.
 fn finish(section: &str, mut process: Process) {
-    let documents: Vec<_> = std::iter::from_fn(|| process.next_json()).collect();
+    let documents: Vec<_> = std::iter::from_fn(|| process.json_line()).collect();
     let mut facts: Facts = documents.iter().flat_map(fields).collect();
     facts.insert(format!("exit: {}", process.exit_code()));
     for error in documents.iter().filter_map(|document| document.get("error")) {
@@ -68,7 +70,7 @@ async fn reads_and_writes() {
     limited.args(["-c", "trap '' XFSZ; ulimit -f 8; exec \"$@\"", "sh"]).env_clear().current_dir(dir);
     finish("export out", Process::spawn(limited.arg(export.get_program()).args(export.get_args())));
     let mut watch = Process::spawn(&mut cli(dir, rw.address(), "watch new --start 0"));
-    pins::check(PINS, "watch", &fields(&watch.next_json().unwrap()));
+    pins::check(PINS, "watch", &fields(&watch.json_line().unwrap()));
 }
 
 #[tokio::test]
@@ -101,7 +103,7 @@ async fn commits_and_deletion() {
         online(dir, rw, args);
     }
     let mut watch = Process::spawn(&mut cli(dir, rw.address(), "watch --prefix b --existing"));
-    let facts = (0..2).flat_map(|_| fields(&watch.next_json().unwrap())).collect();
+    let facts = (0..2).flat_map(|_| fields(&watch.json_line().unwrap())).collect();
     pins::check(PINS, "watch --prefix", &facts);
 }
 
@@ -166,7 +168,7 @@ async fn benchmarks() {
 
 #[test]
 fn wal_and_archive() {
-    let dir = unpack();
+    let dir = unpack_format_1();
     let dir = dir.path();
     // A torn tail in ro1, and a corrupt record in ro2.
     for (segment, offset) in
@@ -222,8 +224,8 @@ fn demo() {
     let dir = tempfile::tempdir().unwrap();
     offline(dir.path(), "demo --seconds 0");
     let mut demo = Process::spawn(&mut command(dir.path(), "headwater --json demo --hold --seconds 3600"));
-    pins::check(PINS, "demo --hold", &fields(&demo.next_json().unwrap()));
-    demo.terminate();
+    pins::check(PINS, "demo --hold", &fields(&demo.json_line().unwrap()));
+    demo.signal(Signal::TERM);
     finish("demo, interrupted", demo);
 }
 

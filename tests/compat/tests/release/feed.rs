@@ -4,19 +4,16 @@
 //! `f/resident` and `f/evicted`, and deletions of `f/deleted` and `f/recreated`. `changes` is the feed of `f/`. Each of the
 //! `positions` has the shards of its `gap`, and the index of its `next` change.
 
-use std::io;
 use std::path::Path;
 
 use headwater_client::{Consistency, Options, RetentionPolicy};
 use headwater_harness::cluster::{Node, PATIENCE, connect};
-use headwater_protocol::frame::OPENING_BYTES;
+use headwater_tests::internal::Relay;
+use headwater_tests::internal::flags::FORMAT_2;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
 
 use crate::stored_data::node;
-use crate::stored_format_3::unpack;
-use crate::support::{FORMAT_2, cli, command, read_json, succeed};
+use crate::support::{cli, command, read_json, succeed, unpack};
 
 /// The changes, and the report of an error or a gap.
 pub(crate) fn feed(dir: &Path, address: &str, args: &str) -> (Vec<Value>, Value) {
@@ -45,26 +42,13 @@ pub(crate) fn assert_matches(changes: &[Value], stored: &[Value], context: &str)
     }
 }
 
-/// Makes the node negotiate the protocol version of a release.
-async fn relay(mut client: TcpStream, node: String, version: u8) -> io::Result<(u64, u64)> {
-    let (mut node, mut preamble) = (TcpStream::connect(node).await?, [0; OPENING_BYTES]);
-    client.read_exact(&mut preamble).await?;
-    preamble[8] = version;
-    node.write_all(&preamble).await?;
-    copy_bidirectional(&mut client, &mut node).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_released_protocol_needs_an_upgrade() {
     for version in [1, 2] {
-        let (dir, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let (mut node, address) = (Node::rw(dir.path(), "rw"), listener.local_addr().unwrap().to_string());
-        let target = node.address().to_owned();
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(relay(client, target.clone(), version));
-            }
-        });
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Node::rw(dir.path(), "rw");
+        let relay = Relay::with_protocol(node.address(), version).await;
+        let address = relay.address().to_owned();
         node.set("advertise", &address).set(FORMAT_2.0, FORMAT_2.1).start().await;
         let remedy = format!("protocol version {version}; upgrade that node");
         assert_needs_upgrade(dir.path(), &address, &remedy);

@@ -11,12 +11,14 @@ use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::{Hello, ToRw};
 use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
+use headwater_tests::internal::flags::FORMAT_2;
+use headwater_tests::internal::{NodeExt, shard};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::client_protocol_2::{call, commit, shard};
+use crate::client_protocol_2::{call, commit};
 use crate::replication::{Peer, SCRIPTED_LINK, attach, message};
-use crate::support::{FORMAT_2, cli, closed_address, succeed};
+use crate::support::{cli, closed_address, succeed};
 
 /// The hello of a 0.1.0 RO named `old`.
 fn hello(address: &str, keeps_log: bool) -> Value {
@@ -141,8 +143,7 @@ async fn a_downgraded_member_counts_as_old_again_after_a_switchover() {
 async fn new_nodes_need_no_absent_member_after_a_restart() {
     let mut cluster = Cluster::start(&[FORMAT_2], &["tcp"]).await;
     cluster.ros[0].kill();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     assert_eq!(cluster.rw.status().await.members.nodes.len(), 2);
     commit(&cluster.rw, two_appends()).unwrap();
 }

@@ -34,7 +34,7 @@
 //!   `--nocapture`, the tests print what they observe in this syntax. If a field appears only in some states,
 //!   make the test force that state.
 //! - **Storage format or protocol version:** add fixtures written by the release that introduces it, and keep
-//!   the older ones.
+//!   the older ones. A release's cluster is one more row in `stored_cluster.rs`.
 //! - **Rust API:** add a second frozen program. The first must still compile against 42e1fe9.
 #![cfg(test)]
 
@@ -45,10 +45,6 @@ mod stored_data;
 mod stored_format_2;
 mod stored_format_3;
 mod stored_cluster;
-mod stored_f1d3f16;
-mod stored_history;
-mod stored_be823bd;
-mod stored_1cc7b16e;
 mod feed;
 mod shared_storage;
 mod retention;

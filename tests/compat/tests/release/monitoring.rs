@@ -5,10 +5,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_tests::internal::flags::{HTTP, PG_LISTEN};
+use headwater_tests::internal::{ClusterExt, NodeExt, Process};
 use serde_json::Value;
 
 use crate::pins::{self, Facts, fields};
-use crate::support::{LONG_LEASE, Process, cli, closed_address, cluster_with_lease_holder, succeed};
+use crate::support::{LONG_LEASE, cli, closed_address, cluster_with_lease_holder, succeed};
 
 /// Labels whose values are a fixed set.
 const ENUMERATED: [&str; 10] =
@@ -16,25 +18,24 @@ const ENUMERATED: [&str; 10] =
 
 /// An RW and an RO in a state in which every optional field and metric is present.
 async fn cluster() -> Cluster {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = dir.path().join("archive");
+    let mut cluster = Cluster::stopped(&[]);
+    let archive = cluster.dir.path().join("archive");
     fs::create_dir(&archive).unwrap();
-    let mut rw = Node::rw(dir.path(), "rw");
-    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
-    rw.set(LONG_LEASE.0, LONG_LEASE.1).set("archive", archive.display()).set("archive-every", "100ms");
-    for node in [&mut rw, &mut ro] {
-        node.set("http-listen", "127.0.0.1:0").set("pg-listen", "127.0.0.1:0").start().await;
-    }
+    cluster.ros.push(cluster.ro("ro", cluster.rw.address(), "tcp"));
+    cluster.rw.set_flags(&[LONG_LEASE]).set("archive", archive.display()).set("archive-every", "100ms");
+    cluster.set_all(&[HTTP, PG_LISTEN]).start_all().await;
+    let Cluster { rw, ros, dir } = &cluster;
     succeed(&mut cli(dir.path(), rw.address(), "cas s --expected none text --commit flushed~1"));
     rw.until("the log is archived", |status| status.positions.archived.is_some()).await;
-    ro.until("the lag is known", |status| status.upstream.as_ref().is_some_and(|rw| rw.lag_ms.is_some()))
+    ros[0]
+        .until("the lag is known", |status| status.upstream.as_ref().is_some_and(|rw| rw.lag_ms.is_some()))
         .await;
-    Cluster { rw, ros: vec![ro], dir }
+    cluster
 }
 
 /// Returns the status code with the media type, and the lines of the body.
 pub(crate) async fn get(node: &Node, path: &str) -> (String, impl Iterator<Item = String> + use<>) {
-    let mut stream = TcpStream::connect(node.status().await.doors.http.unwrap()).unwrap();
+    let mut stream = TcpStream::connect(node.http_address().await).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
@@ -69,8 +70,8 @@ async fn check_report(section: &str, next: impl FnMut() -> Option<Value>) {
 async fn status_fields() {
     let cluster = cluster().await;
     let status = |args: &str| Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), args));
-    check_report("status", || status("status").next_json()).await;
-    check_report("status", || status("status --watch").next_json()).await;
+    check_report("status", || status("status").json_line()).await;
+    check_report("status", || status("status --watch").json_line()).await;
     let mut events = events(&cluster.rw).await;
     check_report("/events", || events.next()).await;
 
@@ -83,7 +84,7 @@ async fn status_fields() {
         Some(fields(node))
     };
     let node =
-        eventually("status reports the RO as failed", async || failed(status("status").next_json()?)).await;
+        eventually("status reports the RO as failed", async || failed(status("status").json_line()?)).await;
     pins::check("status.txt", "status, unresponsive node", &node);
     let node = eventually("/events reports the RO as failed", async || failed(events.next()?)).await;
     pins::check("status.txt", "/events, unresponsive node", &node);
@@ -92,7 +93,7 @@ async fn status_fields() {
 #[tokio::test]
 async fn read_lease_fields() {
     let cluster = cluster_with_lease_holder().await;
-    let status = || Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), "status")).next_json();
+    let status = || Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), "status")).json_line();
     let mut events = events(&cluster.rw).await;
     for report in [complete_report(status).await, complete_report(|| events.next()).await] {
         for node in report["nodes"].as_array().unwrap() {

@@ -12,13 +12,13 @@ use std::time::Instant;
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::status::{ReadLeaseState, SERVED_BY_LEASE};
 use headwater_protocol::{Consistency, Served, ShardName};
+use headwater_tests::internal::flags::FORMAT_2;
+use headwater_tests::internal::{NodeExt, Process};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::pins::{self, fields};
-use crate::support::{
-    FORMAT_2, LONG_LEASE, Process, cli, closed_address, fixture_lines, fixture_value, until_read_lease,
-};
+use crate::support::{LONG_LEASE, cli, closed_address, fixture_lines, fixture_value};
 
 // Operations, regions, and access rights of regions.
 const WRITE: u64 = 1;
@@ -173,7 +173,7 @@ async fn an_rw_ships_to_a_protocol_1_ro() {
     assert_eq!(incoming.wait_for(LOG, 13, 1), 1234);
     let mut write =
         Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), "cas s --expected none payload"));
-    let lsn = write.next_json().unwrap()["lsn"].as_u64().unwrap();
+    let lsn = write.json_line().unwrap()["lsn"].as_u64().unwrap();
     incoming.wait_for(LOG, 9, lsn);
     incoming.wait_for(LOG, 10, lsn);
     assert_eq!(
@@ -219,10 +219,7 @@ async fn ship_to_new_ro(dir: &Path, flags: &[(&'static str, &str)]) -> (Node, Pe
     let address = listener.local_addr().unwrap().to_string();
     let accept = async || Peer::new(eventually("the RO connects", async || listener.accept().ok()).await.0);
     let mut ro = Node::ro(dir, "new", &address, "tcp");
-    for (flag, value) in flags {
-        ro.set(flag, value);
-    }
-    ro.spawn();
+    ro.set_flags(flags).spawn();
     let mut welcome = message("to-ro/welcome");
     welcome["address"] = json!(address);
     welcome["members"]["nodes"][0]["address"] = json!(address);
@@ -256,7 +253,7 @@ async fn an_ro_follows_a_protocol_1_rw() {
 async fn an_ro_fetches_from_an_rw_without_read_leases() {
     let dir = tempfile::tempdir().unwrap();
     let (ro, mut incoming, mut outgoing, end) = ship_to_new_ro(dir.path(), &[("read-lease", "on")]).await;
-    until_read_lease(&ro, ReadLeaseState::Unsupported).await;
+    ro.until_read_lease(ReadLeaseState::Unsupported).await;
     let (connection, shard) = (ro.connect().await, ShardName::new("s").unwrap());
     let (stop, stopped) = mpsc::channel::<()>();
     let rw = std::thread::spawn(move || {

@@ -11,11 +11,11 @@ use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::Served;
 use headwater_protocol::response::Reflects;
 use headwater_protocol::v2::{Request, Response};
+use headwater_tests::internal::{NodeExt, seqno, shard};
 
-use crate::client_protocol_2::{assert_request, assert_response, seqno, shard};
+use crate::client_protocol_2::{assert_request, assert_response};
 use crate::stored_data::node;
-use crate::stored_format_3::unpack;
-use crate::support::read_json;
+use crate::support::{read_json, unpack};
 
 const SHARDS: [&str; 4] = ["age", "bytes", "count", "exempt"];
 const POLICIES: &str = "@pg/.retention";
@@ -90,8 +90,7 @@ async fn what_a_client_of_a_release_wrote_to_the_reserved_shard_is_ignored() {
             // The shard now has a change in format 3, but its head has no LSN.
             client.truncate(&shard(POLICIES), stored.head).await.unwrap();
         }
-        node.kill();
-        node.start().await;
+        node.restart().await;
 
         let client = node.client(PATIENCE).await;
         assert_eq!(client.retention(Consistency::Strong).await.unwrap().policies, [], "{name}");

@@ -7,9 +7,11 @@ use std::process::Command;
 
 use headwater_client::{Connection, Identity};
 use headwater_harness::cluster::{Node, PATIENCE, eventually, free_port};
+use headwater_tests::internal::Process;
+use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{Process, closed_address, command, fixture, fixture_lines, succeed};
+use crate::support::{closed_address, command, fixture, fixture_lines, succeed};
 
 #[derive(Clone, Copy)]
 enum Source {
@@ -66,7 +68,7 @@ async fn start_and_stop(program: &str, source: Source) {
     let used = configure(&mut node, dir, source, &closed);
     let mut process = Process::spawn(&mut node);
     let address = eventually("the node writes its ready file", async || {
-        assert_eq!(process.child.try_wait().unwrap(), None, "{node:?}");
+        assert!(!process.has_exited(), "{node:?}");
         fs::read_to_string(dir.join("ready")).ok().filter(|text| text.ends_with('\n'))
     })
     .await;
@@ -85,7 +87,7 @@ async fn start_and_stop(program: &str, source: Source) {
         assert_eq!(status.commit.unwrap().to_string(), used["commit"]);
     }
     drop(connection);
-    process.terminate();
+    process.signal(Signal::TERM);
     assert_eq!(process.exit_code(), 0);
 }
 

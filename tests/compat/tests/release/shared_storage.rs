@@ -6,10 +6,10 @@ use std::fs;
 
 use headwater_client::Consistency::Strong;
 use headwater_harness::cluster::PATIENCE;
+use headwater_tests::internal::{seqno, shard};
 
-use crate::client_protocol_2::{seqno, shard};
 use crate::stored_data::node;
-use crate::stored_format_3::unpack;
+use crate::support::unpack;
 
 #[tokio::test]
 async fn stubs_open_unchanged_and_an_empty_one_gets_the_same_bytes() {

@@ -1,139 +1,210 @@
-//! Steps and checks for the clusters that f1d3f16, be823bd and 1cc7b16e wrote.
+//! Opens, resumes, restores and imports the cluster that each release since f1d3f16 wrote.
 //!
 //! Each fixture has a cluster (`rw`, `ro1`, `ro2`) that was killed after a switchover to `ro1`, its `archive` and an
-//! `export`. `expected.json` lists the settings, the entries, the deleted shards, and SQL queries with their rows.
+//! `export`. It holds atomic commits, tombstones, a producer and SQL tables. `expected.json` lists the settings, the
+//! entries, the deleted shards, and SQL queries with their rows.
 
-use std::fs;
+mod format_3;
+mod format_4;
+mod steps;
+
 use std::path::Path;
-use std::process::Command;
 
-use headwater_client::{Consistency, Promotion, Seqno, ShardName};
-use headwater_harness::cluster::{Node, PATIENCE};
-use headwater_harness::promotion::promote;
+use headwater_harness::cluster::{Node, eventually};
 use headwater_protocol::status::Role;
-use headwater_protocol::v2::{Request, Response};
-use serde_json::{Value, json};
-use tokio::net::TcpSocket;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
+use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::PG_LISTEN;
 
-use crate::client_protocol_2::call;
-use crate::stored_data::{self, NODES, assert_shards, file_names, readdress, remove_files};
-use crate::support::{cli, closed_address, command, read_json, succeed};
+use self::steps::{
+    assert_archive_continues, assert_contents, assert_producer_continues, assert_tombstones, expected,
+    import, restore, start_alone, start_cluster,
+};
+use crate::stored_data::{self, NODES, assert_shards};
+use crate::support::{json, unpack};
 
-pub(crate) fn node(dir: &Path, name: &str) -> Node {
-    let mut node = stored_data::node(dir, name);
-    node.set("pg-listen", "127.0.0.1:0");
-    node
+struct Release {
+    fixture: &'static str,
+    format: u32,
+    /// The data directories, the voters first.
+    nodes: &'static [&'static str],
+    /// Whether `expected.json` has the shard.
+    is_listed: fn(&str) -> bool,
 }
 
-pub(crate) fn expected(dir: &Path, key: &str) -> Value {
-    read_json(dir.join("expected.json"))[key].take()
+/// Declares a module of tests for each release.
+macro_rules! releases {
+    ($($name:ident: $release:expr;)*) => {$(
+        mod $name {
+            use super::*;
+
+            const RELEASE: Release = $release;
+
+            #[tokio::test]
+            async fn each_data_directory_opens_alone() {
+                for name in RELEASE.nodes {
+                    RELEASE.open_alone(name).await;
+                }
+            }
+
+            #[tokio::test]
+            async fn the_cluster_resumes_and_accepts_writes() {
+                RELEASE.resume().await;
+            }
+
+            #[tokio::test]
+            async fn the_archive_verifies_and_restores_with_and_without_its_checkpoints() {
+                RELEASE.restore().await;
+            }
+
+            #[tokio::test]
+            async fn the_export_imports() {
+                RELEASE.import().await;
+            }
+        }
+    )*};
 }
 
-/// Makes the node the RW. No peer runs, so it cannot resynchronize. The returned socket reserves the peers' address.
-pub(crate) async fn start_alone(node: &mut Node, format: u32) -> TcpSocket {
-    let (reserved, closed) = closed_address();
-    readdress(node, |member| if member == node.name() { node.address().into() } else { closed.clone() });
-    let stored = fs::read_to_string(node.data_dir().join("node")).unwrap();
-    node.start().await;
-    let status = node.status().await;
-    // From format 4 on, the previous RW notices that its directory is a copy, and waits for its members.
-    let role = if node.name() == "ro1" && format < 4 { Role::Rw } else { Role::Ro };
-    assert_eq!((status.role, format!("{}\nlog format {format}\n", status.node)), (role, stored));
-    if role == Role::Ro {
-        promote(&node.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
+releases! {
+    release_f1d3f16: Release {
+        fixture: "format-2-f1d3f16.tar.gz",
+        format: 2,
+        nodes: &NODES,
+        is_listed: |shard| !shard.starts_with("@pg/"),
+    };
+    release_be823bd: Release {
+        fixture: "format-3-be823bd.tar.gz",
+        format: 3,
+        nodes: &NODES,
+        is_listed: |shard| !shard.starts_with("@pg/") && shard != "billing",
+    };
+    release_1cc7b16e: Release {
+        fixture: "format-4-1cc7b16e.tar.gz",
+        format: 4,
+        nodes: &["rw", "ro1", "ro2", "reader"],
+        is_listed: |shard| match shard.strip_prefix("idle/") {
+            Some(number) => number.parse::<u32>().unwrap() % 300 == 0,
+            None => !shard.starts_with("@pg/") && shard != "billing",
+        },
+    };
+}
+
+impl Release {
+    /// A node on the data directory `dir/name`, with the settings that the release ran with.
+    fn node(&self, dir: &Path, name: &str) -> Node {
+        let mut node = stored_data::node(dir, name);
+        node.set_flags(&[PG_LISTEN]);
+        let settings = expected(dir, "settings");
+        let stored_flags: &[&'static str] = match self.format {
+            ..=2 => &[],
+            3 => &["evict-above"],
+            4.. => &["evict-above", "memory-quota", "retention-every", "transport"],
+        };
+        for flag in stored_flags {
+            node.set(flag, settings[flag.replace('-', "_")].as_str().unwrap());
+        }
+        if let Some(limit) = expected(dir, "node_settings")[name]["offload_above"].as_str() {
+            node.set("offload-above", limit).set("archive", dir.join("archive").display());
+        }
+        node
     }
-    // That fixture's commit mode overrides the settings, and waits for an RO.
-    if format >= 4 {
-        succeed(&mut cli(&node.data_dir().join(".."), node.address(), "commit-mode local"));
-    }
-    reserved
-}
 
-/// Starts the voters, which come first, and any other nodes.
-pub(crate) async fn start_cluster(dir: &Path, nodes: &mut [Node]) {
-    for node in &*nodes {
-        readdress(node, |member| nodes.iter().find(|node| node.name() == member).unwrap().address().into());
-    }
-    let peers = Vec::from_iter(nodes.iter().take(NODES.len()).map(Node::address)).join(",");
-    for node in nodes {
-        node.set("peers", &peers);
-        node.set("commit", "flushed 1").set("archive", dir.join("archive").display());
-        node.set("archive-every", "100ms").start().await;
-    }
-}
-
-/// After a write, the archive has log objects from both versions.
-pub(crate) async fn assert_archive_continues(dir: &Path, rw: &Node) {
-    rw.until("the write is archived", |status| status.positions.archived >= status.positions.visible).await;
-    succeed(&mut command(dir, "headwater archive verify archive"));
-}
-
-/// Verifies the archive, and restores it with and without its checkpoints. Returns the new directories' names.
-pub(crate) fn restore(dir: &Path) -> [&'static str; 2] {
-    let archive = dir.join("archive");
-    succeed(&mut command(dir, "headwater archive verify archive"));
-    succeed(&mut command(dir, "headwater restore archive --to from-checkpoint"));
-    for epoch in file_names(&archive) {
-        remove_files(&archive.join(epoch), |file| file.ends_with(".checkpoint"));
-    }
-    succeed(&mut command(dir, "headwater restore archive --to from-log"));
-    ["from-checkpoint", "from-log"]
-}
-
-pub(crate) async fn import(dir: &Path) -> Node {
-    let mut node = node(dir, "imported");
-    node.start().await;
-    succeed(&mut cli(dir, node.address(), "import export"));
-    node
-}
-
-/// The query's rows, as `psql -At` prints them.
-async fn rows(node: &Node, database: &str, query: &str) -> String {
-    let url = format!("postgresql://postgres@{}/{database}", node.status().await.doors.pg.unwrap());
-    let (client, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
-    tokio::spawn(connection);
-    let mut text = String::new();
-    for message in client.simple_query(query).await.unwrap() {
-        if let SimpleQueryMessage::Row(row) = message {
-            text += &Vec::from_iter((0..row.len()).map(|column| row.get(column).unwrap())).join("|");
-            text.push('\n');
+    /// Checks all but the unlisted shards and the SQL tables.
+    async fn assert_state(&self, dir: &Path, node: &Node) {
+        assert_shards(dir, node, self.is_listed).await;
+        assert_tombstones(dir, node);
+        if self.format >= 3 {
+            format_3::assert_metadata(dir, node);
+        }
+        if self.format >= 4 {
+            format_4::assert_idle_shards_and_removals(node).await;
         }
     }
-    text
-}
 
-/// Checks the entries of the `listed` shards and the SQL tables. The stored export covers the other shards.
-pub(crate) async fn assert_contents(dir: &Path, node: &Node, listed: fn(&str) -> bool) {
-    assert_shards(dir, node, listed).await;
-    for case in expected(dir, "sql").as_array().unwrap() {
-        let [database, query, expected] =
-            ["database", "query", "rows"].map(|key| case[key].as_str().unwrap());
-        assert_eq!(rows(node, database, query).await, expected, "{query} on {}", node.name());
+    /// Checks what only the original directories have. A restored cluster refuses earlier feed positions.
+    async fn assert_history(&self, dir: &Path, node: &Node) {
+        if self.format >= 3 {
+            format_3::assert_feed_resumes(dir, node);
+            format_3::assert_history_was_read(node).await;
+        }
     }
-    let export = tempfile::tempdir().unwrap();
-    succeed(&mut cli(export.path(), node.address(), "export export"));
-    succeed(Command::new("diff").arg("-r").args([dir, export.path()].map(|dir| dir.join("export"))));
-}
 
-pub(crate) fn assert_tombstones(dir: &Path, node: &Node) {
-    let (prefix, after, consistency) = (String::new(), String::new(), Consistency::Strong);
-    let list = Request::List { prefix, after, limit: 10_000, with_deleted: true, consistency };
-    let Response::List { shards, more: false, .. } = call(node, 60_000, list) else {
-        panic!("not a complete listing")
-    };
-    let deleted = shards.iter().filter(|shard| shard.deleted).map(|shard| shard.name.as_str());
-    let found = Vec::from_iter(deleted.filter(|name| !name.starts_with("@pg/")));
-    assert_eq!(json!(found), expected(dir, "deleted"), "{}", node.name());
-}
-
-/// The producer `billing` has appended three entries to `orders`. Repeats the last, and appends a fourth.
-pub(crate) async fn assert_producer_continues(dir: &Path, node: &Node) {
-    let last = expected(dir, "shards")["orders"][2]["data"].as_str().unwrap().to_owned();
-    let client = node.client(PATIENCE).await;
-    let [producer, shard] = ["billing", "orders"].map(|name| ShardName::new(name).unwrap());
-    for (sequence, data, seqno, repeated) in [(3, last, 2, true), (4, "next".into(), 3, false)] {
-        let appended = client.append_once(&producer, sequence, &shard, data.into()).await.unwrap();
-        assert_eq!((appended.seqno, appended.repeated), (Seqno::new(seqno).unwrap(), repeated));
+    fn assert_request_is_remembered(&self, dir: &Path, rw: &Node) {
+        if self.format >= 4 {
+            format_4::assert_request_is_remembered(dir, rw);
+        }
     }
+
+    /// A non-voter opens as a voter.
+    async fn open_alone(&self, name: &str) {
+        let dir = unpack(self.fixture);
+        let dir = dir.path();
+        let mut node = self.node(dir, name);
+        let _reserved = start_alone(&mut node, self.format).await;
+        self.assert_state(dir, &node).await;
+        assert_contents(dir, &node, self.is_listed).await;
+        self.assert_history(dir, &node).await;
+        self.assert_request_is_remembered(dir, &node);
+    }
+
+    async fn resume(&self) {
+        let dir = unpack(self.fixture);
+        let dir = dir.path();
+        let mut nodes = Vec::from_iter(self.nodes.iter().map(|name| self.node(dir, name)));
+        for node in &mut nodes[NODES.len()..] {
+            let settings = expected(dir, "node_settings")[node.name()].take();
+            node.run("ro-node").set("voter", settings["voter"].as_str().unwrap());
+        }
+        start_cluster(dir, &mut nodes).await;
+        let rw = until_rw(&nodes[..NODES.len()]).await;
+        let status =
+            rw.until("all ROs are attached", |status| status.replicas.len() == nodes.len() - 1).await;
+        if self.format >= 4 {
+            assert_eq!(Vec::from_iter(status.members.nodes.iter().map(|member| &member.name)), NODES);
+        }
+        for node in &nodes {
+            self.assert_state(dir, node).await;
+            self.assert_history(dir, node).await;
+        }
+        assert_contents(dir, rw, self.is_listed).await;
+        self.assert_request_is_remembered(dir, rw);
+        if self.format >= 4 {
+            assert_eq!(json(dir, rw, "cas tmp/1 --expected 0 next")["seqno"], 1);
+            format_4::assert_retention_continues(dir, rw).await;
+        }
+        assert_producer_continues(dir, rw).await;
+        assert_archive_continues(dir, rw).await;
+    }
+
+    async fn restore(&self) {
+        let dir = unpack(self.fixture);
+        let dir = dir.path();
+        for name in restore(dir) {
+            let mut node = self.node(dir, name);
+            node.start().await;
+            self.assert_state(dir, &node).await;
+            assert_contents(dir, &node, self.is_listed).await;
+            self.assert_request_is_remembered(dir, &node);
+            assert_producer_continues(dir, &node).await;
+        }
+    }
+
+    /// An export has no tombstones, policies or entry metadata.
+    async fn import(&self) {
+        let dir = unpack(self.fixture);
+        let node = import(dir.path()).await;
+        assert_contents(dir.path(), &node, self.is_listed).await;
+        assert_producer_continues(dir.path(), &node).await;
+    }
+}
+
+async fn until_rw(voters: &[Node]) -> &Node {
+    eventually("a voter becomes the RW", async || {
+        for node in voters {
+            if node.status().await.role == Role::Rw {
+                return Some(node);
+            }
+        }
+        None
+    })
+    .await
 }

@@ -13,7 +13,7 @@ use headwater_protocol::status::Role;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::support::{cli, closed_address, command, fixture, read_json, succeed, unpack};
+use crate::support::{cli, closed_address, command, fixture, read_json, succeed, unpack_format_1};
 
 pub(crate) const NODES: [&str; 3] = ["rw", "ro1", "ro2"];
 
@@ -98,7 +98,7 @@ pub(crate) async fn assert_shards(dir: &Path, node: &Node, listed: fn(&str) -> b
 
 /// Opens one data directory, less the `removed` files. No peer runs, so the node cannot resynchronize.
 async fn open_alone(name: &str, role: Role, removed: fn(&str) -> bool) {
-    let dir = unpack();
+    let dir = unpack_format_1();
     let (_reserved, closed) = closed_address();
     let mut node = node(dir.path(), name);
     let data = node.data_dir();
@@ -136,7 +136,7 @@ async fn wal_and_checkpoint_each_suffice() {
 
 #[tokio::test]
 async fn the_cluster_resumes_and_accepts_writes() {
-    let dir = unpack();
+    let dir = unpack_format_1();
     let mut nodes = NODES.map(|name| node(dir.path(), name));
     for node in &nodes {
         readdress(node, |member| nodes.iter().find(|node| node.name() == member).unwrap().address().into());
@@ -157,7 +157,7 @@ async fn the_cluster_resumes_and_accepts_writes() {
 
 #[tokio::test]
 async fn the_archive_restores_after_pruning_and_without_its_history() {
-    let dir = unpack();
+    let dir = unpack_format_1();
     let (dir, archive) = (dir.path(), dir.path().join("archive"));
     for epoch in file_names(&archive) {
         remove_files(&archive.join(epoch), |file| file == "history.json");
@@ -171,7 +171,7 @@ async fn the_archive_restores_after_pruning_and_without_its_history() {
 
 #[tokio::test]
 async fn the_archive_restores_with_and_without_its_checkpoint() {
-    let dir = unpack();
+    let dir = unpack_format_1();
     let (dir, archive) = (dir.path(), dir.path().join("archive"));
     for name in ["from-checkpoint", "from-log"] {
         succeed(&mut command(dir, &format!("headwater restore archive --to {name}")));

@@ -6,24 +6,18 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use headwater_client::Promotion;
 use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_harness::promotion::promote;
 use headwater_protocol::Consistency;
 use headwater_protocol::v2::{Request, Response};
-use tempfile::TempDir;
 
 use crate::client_protocol_2::call;
 use crate::stored_data::{assert_complete, file_names, node, readdress, remove_files};
-use crate::support::{closed_address, command, fixture, read_json, succeed};
+use crate::support::{closed_address, command, read_json, succeed, unpack};
 
-fn unpack() -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    succeed(Command::new("tar").arg("-xzf").arg(fixture("format-2.tar.gz")).current_dir(&dir));
-    dir
-}
+const FIXTURE: &str = "format-2.tar.gz";
 
 async fn assert_entries_and_tombstones(dir: &Path, node: &Node) {
     assert_complete(dir, node).await;
@@ -37,7 +31,7 @@ async fn assert_entries_and_tombstones(dir: &Path, node: &Node) {
 
 /// Opens one data directory, less the `removed` files. No peer runs, so the node cannot resynchronize.
 async fn open_alone(name: &str, removed: fn(&str) -> bool) {
-    let dir = unpack();
+    let dir = unpack(FIXTURE);
     let (_reserved, closed) = closed_address();
     let mut node = node(dir.path(), name);
     remove_files(&node.data_dir(), removed);
@@ -60,7 +54,7 @@ async fn each_data_directory_opens_from_its_wal_or_its_checkpoint() {
 
 #[tokio::test]
 async fn the_archive_restores_with_and_without_its_checkpoint() {
-    let dir = unpack();
+    let dir = unpack(FIXTURE);
     let (dir, archive) = (dir.path(), dir.path().join("archive"));
     for name in ["from-checkpoint", "from-log"] {
         succeed(&mut command(dir, &format!("headwater restore archive --to {name}")));

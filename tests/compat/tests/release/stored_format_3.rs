@@ -4,25 +4,12 @@
 //! format record, from before the checkpoint and from after it. `format-3-history.tar.gz` has the same parts, with most
 //! entries in history files.
 
-use std::path::Path;
-use std::process::Command;
-
-use headwater_harness::cluster::{Node, PATIENCE, eventually};
+use headwater_harness::cluster::{PATIENCE, eventually};
+use headwater_tests::internal::{NodeExt, shard};
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::stored_data::{assert_shards, file_names, node, remove_files};
-use crate::support::{cli, command, fixture, read_json, succeed};
-
-pub(crate) fn unpack(name: &str) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    succeed(Command::new("tar").arg("-xzf").arg(fixture(name)).current_dir(&dir));
-    dir
-}
-
-pub(crate) fn json(dir: &Path, node: &Node, args: &str) -> Value {
-    serde_json::from_slice(&succeed(&mut cli(dir, node.address(), args))).unwrap()
-}
+use crate::support::{command, json, read_json, succeed, unpack};
 
 #[tokio::test]
 async fn the_directory_and_the_archive_open_with_and_without_their_checkpoint() {
@@ -68,7 +55,7 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         let upgrade = json(dir, &node, "upgrade-format");
         let [previous, format] = ["previous_format", "format"].map(|field| upgrade[field].as_u64().unwrap());
         assert!(previous < 3 && format >= 3, "{upgrade}");
-        let (client, shard) = (node.client(PATIENCE).await, crate::client_protocol_2::shard("@new"));
+        let (client, shard) = (node.client(PATIENCE).await, shard("@new"));
         let (before, mut last) = (file_names(&node.data_dir()), None);
         let is_new = |file: &String| file.ends_with(".checkpoint") && !before.contains(file);
         eventually("a checkpoint has format 3", async || {
@@ -76,8 +63,7 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
             file_names(&node.data_dir()).into_iter().find(is_new)
         })
         .await;
-        node.kill();
-        node.start().await;
+        node.restart().await;
         assert_shards(dir, &node, listed).await;
         assert_eq!(json(dir, &node, "head orders")["entry"].get("lsn"), Some(&Value::Null));
         assert_eq!(json(dir, &node, "head @new")["entry"]["lsn"].as_u64(), last);

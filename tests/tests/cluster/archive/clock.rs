@@ -2,9 +2,11 @@
 
 use headwater_protocol::status::ProblemKind;
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{NodeExt, archived_objects, cli, start_lsn};
 
 use super::support::*;
 use super::*;
+use crate::fixtures::archive::rfc3339;
 
 const YEAR: i64 = 365 * 86_400;
 
@@ -50,7 +52,7 @@ async fn times_recover_after_one_wrong_reading() {
         rw.logged("the wall clock jumped").await;
         write_checkpoints(&mut writer, rw, &archive, 1).await;
         let later = mark(&mut writer).await;
-        archived(rw, writer.end).await;
+        rw.until_archived(writer.end).await;
 
         for ((time, lsn), is_ambiguous) in [(before, offset < 0), (after, offset > 0), (later, false)] {
             let (restored, doubts) = restore_to(&archive, &time).await;
@@ -84,9 +86,9 @@ async fn a_checkpoint_with_a_wrong_time_misleads_neither_restore_nor_prune() {
         assert_eq!(cluster.rw.report().await.health.unwrap().clock_jump.is_some(), offset > 0);
         writer.client = cluster.rw.client(PATIENCE).await;
         let after = mark(&mut writer).await;
-        archived(&cluster.rw, writer.end).await;
+        cluster.rw.until_archived(writer.end).await;
         // As in a copy, the upload times give no hint.
-        for object in objects(&archive, ".log") {
+        for object in archived_objects(&archive, ".log") {
             fs::File::open(object).unwrap().set_modified(SystemTime::now()).unwrap();
         }
         for (time, lsn) in [before, after] {
@@ -124,11 +126,11 @@ async fn a_jump_that_the_checkpoints_do_not_show_is_found_in_the_log() {
     assert!(lsn == ends[1] && doubts.contains("also passed"), "{lsn}: {doubts}");
     // Only the RW's clock says that the checkpoints are old, until their upload times do too.
     assert_eq!(prune(&archive, &["--keep", "1h"]).await.1["objects"], 0);
-    for checkpoint in objects(&archive, ".checkpoint") {
+    for checkpoint in archived_objects(&archive, ".checkpoint") {
         set_uploaded(&checkpoint, now_ms() - 2000 * HOUR as u64);
     }
     prune(&archive, &["--keep", "1h"]).await;
-    assert_eq!(start_of(&objects(&archive, ".checkpoint")[0]), ends[3]);
+    assert_eq!(start_lsn(&archived_objects(&archive, ".checkpoint")[0]), ends[3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,7 +143,11 @@ async fn prune_deletes_nothing_early_on_a_host_whose_clock_is_ahead() {
     host.set_clock_off_by(YEAR);
     let variables = host.variables();
     let prune = async |keep| {
-        headwater(&variables, &["archive", "prune", archive.to_str().unwrap(), "--keep", keep]).await.1
+        cli(&["archive", "prune", archive.to_str().unwrap(), "--keep", keep])
+            .variables(&variables)
+            .json()
+            .await
+            .1
     };
     assert_eq!(prune("30d").await["objects"], 0);
     let pruned = prune("0s").await;

@@ -1,13 +1,12 @@
 //! A restore keeps the commit mode (F21).
 
-use std::process::Command;
-
-use headwater_tests::cluster::program;
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
 use headwater_wal::DataDir;
 use serde_json::json;
 
 use super::support::*;
 use super::*;
+use crate::fixtures::archive::rfc3339;
 
 /// The mode that a restore reports, and whether it is pinned.
 async fn restored_mode(archive: &Path, flags: &[&str]) -> Value {
@@ -23,8 +22,8 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
     let cluster = start(&archive, "8MiB", &["tcp"]).await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(97).await;
-    archived(&cluster.rw, writer.end).await;
-    run_on(&cluster.rw, &["commit-mode", "flushed:1"]).await;
+    cluster.rw.until_archived(writer.end).await;
+    cluster.rw.cli("commit-mode flushed:1").expect_json(0).await;
     writer.client = cluster.client().await;
     write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
     drop(cluster);
@@ -33,8 +32,8 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
         assert_eq!(restored_mode(&archive, &until).await, json!(["local", false]));
     }
     let pinned = json!(["flushed 1", true]);
-    let first = objects(&archive, "local.commit");
-    delete(&first);
+    let first = archived_objects(&archive, "local.commit");
+    delete_files(&first);
     let guessed =
         restore_for(&Node::rw(dir.path(), "guessed"), &archive, &["--lsn", &lsn.to_string()], 0).await;
     assert_eq!(json!([guessed["commit"], guessed["commit_pinned"]]), json!(["flushed 1", false]));
@@ -43,7 +42,7 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
 
     assert_eq!(prune(&archive, &["--keep", "0s"]).await.0, 0);
     assert!(!first[0].parent().unwrap().exists());
-    objects(&archive, "history.json").iter().for_each(|file| fs::write(file, "{").unwrap());
+    archived_objects(&archive, "history.json").iter().for_each(|file| fs::write(file, "{").unwrap());
     assert_eq!(restored_mode(&archive, &["--salvage"]).await, pinned);
     let mut rw = Node::rw(dir.path(), "restored");
     restore_for(&rw, &archive, &[], 0).await;
@@ -52,7 +51,7 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
         !DataDir::open(&rw.data_dir()).unwrap().members_with_formats().unwrap().annotations.commit_pinned
     );
     rw.set("commit", "local").start().await;
-    assert_eq!(run_on(&rw, &["commit-mode"]).await["commit"], "flushed 1");
+    assert_eq!(rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,12 +63,10 @@ async fn one_restored_node_serves_in_each_way_that_the_output_names() {
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(10).await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     let restore_with_advice = |name, advice| {
         let node = Node::rw(dir.path(), name);
-        let mut command = Command::new(program("headwater"));
-        command.arg("restore").arg(&archive).arg("--to").arg(node.data_dir());
-        let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        let text = cli("restore").arg(&archive).arg("--to").arg(node.data_dir()).run_blocking().stdout;
         assert!(
             ["flushed 1", advice, "--commit-mode local"].iter().all(|part| text.contains(part)),
             "{text}"
@@ -80,21 +77,19 @@ async fn one_restored_node_serves_in_each_way_that_the_output_names() {
     by_setting.set("commit", "local").start().await;
 
     // This pins the mode without a new epoch.
-    run_on(&cluster.rw, &["commit-mode", "flushed:1"]).await;
+    cluster.rw.cli("commit-mode flushed:1").expect_json(0).await;
     cluster.rw.terminate();
     cluster.rw.exited().await;
     let mut by_command = restore_with_advice("command", "--nodes ITS_ADDRESS commit-mode local");
     by_command.start().await;
-    run_on(&by_command, &["commit-mode", "local"]).await;
+    by_command.cli("commit-mode local").expect_json(0).await;
 
     let mut by_flag = Node::rw(dir.path(), "flag");
     restore_for(&by_flag, &archive, &["--commit-mode", "local"], 0).await;
     by_flag.set("commit", "flushed:1").start().await;
     for node in [by_setting, by_command, by_flag] {
-        assert!(
-            snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap() == writer.state
-        );
-        run_on(&node, &["append", "new", "data"]).await;
+        assert!(node.state().await == writer.state);
+        node.cli("append new data").expect_json(0).await;
     }
 }
 
@@ -105,9 +100,9 @@ async fn a_corrupt_mode_fails_a_restore_and_a_missing_one_is_reported() {
     let cluster = start(&archive, "8MiB", &[]).await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(3).await;
-    archived(&cluster.rw, writer.end).await;
-    let object = objects(&archive, ".commit").remove(0);
-    delete([&object, &object.with_file_name("history.json")]);
+    cluster.rw.until_archived(writer.end).await;
+    let object = archived_objects(&archive, ".commit").remove(0);
+    delete_files([&object, &object.with_file_name("history.json")]);
     eventually("the RW replaces the object", async || object.exists().then_some(())).await;
     drop(cluster);
     let node = Node::rw(dir.path(), "to");
@@ -120,9 +115,9 @@ async fn a_corrupt_mode_fails_a_restore_and_a_missing_one_is_reported() {
             restored_mode(&archive, &["--commit-mode", "applied:2"]).await,
             json!(["applied 2", true])
         );
-        delete([object.with_file_name(name)]);
+        delete_files([object.with_file_name(name)]);
     }
-    delete([object]);
+    delete_files([object]);
     assert_eq!(verify(&archive).await.0, 0);
     assert_mentions(&restore_for(&node, &archive, &[], 0).await["warnings"], "does not record it");
 }

@@ -4,6 +4,7 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
+use headwater_tests::internal::{NodeExt, delete_files, flip_bit};
 use headwater_wal::{DataDir, checkpoint, layers};
 use tempfile::TempDir;
 
@@ -22,7 +23,7 @@ fn modified(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
 
 async fn serve(node: &mut Node) -> Snapshot {
     node.start().await;
-    snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap()
+    node.state().await
 }
 
 /// The directories and the archive that a release has left.
@@ -47,20 +48,20 @@ async fn a_directory_of_any_role_becomes_a_new_cluster() {
     let flags = [("checkpoint-bytes", "64KiB"), ("evict-above", "64KiB"), ("commit", "flushed:1")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let mut reader = cluster.ro("reader", cluster.rw.address(), "tcp");
-    run_on(&cluster.rw, &["commit-mode", "flushed:1"]).await;
+    cluster.rw.cli("commit-mode flushed:1").expect_json(0).await;
     reader.set("voter", "off").start().await;
     reader.attached().await;
     let mut writer = Writer::new(&cluster).await;
     writer.write(200).await;
-    run_on(&cluster.rw, &["retention", "set", "kept/", "--max-entries", "5"]).await;
+    cluster.rw.cli("retention set kept/ --max-entries 5").expect_json(0).await;
     // No later record shows that this one is committed.
     let last = ["append", "last", "data", "--request-id", "once"];
-    let written = run_on(&cluster.rw, &last).await;
+    let written = cluster.rw.cli(&last).expect_json(0).await;
     let end = Lsn::new(written["lsn"].as_u64().unwrap());
     reader.until("it has flushed the write", |status| status.positions.flushed >= Some(end)).await;
     // The recorded history lacks the writes of the CLI.
     let unrecorded = Node::elsewhere(cluster.rw.address());
-    let expected = snapshot(&unrecorded.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+    let expected = unrecorded.state().await;
     let dir = tempfile::tempdir().unwrap();
     for original in [&mut cluster.rw, &mut cluster.ros[0], &mut reader] {
         let source = original.data_dir();
@@ -76,10 +77,10 @@ async fn a_directory_of_any_role_becomes_a_new_cluster() {
         assert_eq!(output["commit_pinned"], true);
         assert_is_new(&node.data_dir(), &source);
         node.start().await;
-        assert_eq!(run_on(&node, &["commit-mode", "local"]).await["previous_commit"], "flushed 1");
-        assert_eq!(run_on(&node, &last).await["lsn"], written["lsn"]);
-        assert_mentions(&run_on(&node, &["retention", "list"]).await, "kept/");
-        assert!(snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap() == expected);
+        assert_eq!(node.cli("commit-mode local").expect_json(0).await["previous_commit"], "flushed 1");
+        assert_eq!(node.cli(&last).expect_json(0).await["lsn"], written["lsn"]);
+        assert_mentions(&node.cli("retention list").expect_json(0).await, "kept/");
+        assert!(node.state().await == expected);
     }
 }
 
@@ -153,8 +154,8 @@ async fn a_destination_keeps_nothing_of_a_member_or_of_an_interrupted_restore() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_epoch_of_a_directory_warns_about_its_commit_mode() {
     let mut cluster = Cluster::start(&[("commit", "flushed:1")], &["tcp"]).await;
-    let earlier = run_on(&cluster.rw, &["append", "s", "data"]).await["lsn"].to_string();
-    run_on(&cluster.rw, &["commit-mode", "local"]).await;
+    let earlier = cluster.rw.cli("append s data").expect_json(0).await["lsn"].to_string();
+    cluster.rw.cli("commit-mode local").expect_json(0).await;
     cluster.rw.kill();
     let node = Node::rw(cluster.dir.path(), "to");
     let output = restore_for(&node, &cluster.rw.data_dir(), &["--lsn", &earlier], 0).await;
@@ -191,7 +192,7 @@ async fn damage_and_unsuitable_flags_are_never_ignored() {
     let (lsn, _, earlier) = &writer.states[0];
     let segment = fs::File::options().write(true).open(source.join(format!("{:020}.wal", 0))).unwrap();
     segment.write_all_at(b"torn", 4096 + writer.end.get() - 100).unwrap();
-    delete([source.join("log.flushed")]);
+    delete_files([source.join("log.flushed")]);
     let torn = restore_for(&Node::rw(dir, "torn"), &source, &[], 0).await;
     assert_mentions(&torn["warnings"], "may lack its last acknowledged writes");
     segment.write_all_at(b"corrupt", 4096 + lsn.get() + 500).unwrap();
@@ -201,7 +202,7 @@ async fn damage_and_unsuitable_flags_are_never_ignored() {
     let before_damage = restore_for(&Node::rw(dir, "before"), &source, &["--lsn", &lsn.to_string()], 0).await;
     assert_eq!(before_damage["is_last"], false);
 
-    delete(["state-a", "state-b"].map(|name| source.join(name)));
+    delete_files(["state-a", "state-b"].map(|name| source.join(name)));
     let until = ["--lsn", &lsn.to_string()];
     assert_mentions(&restore_for(&node, &source, &until, 6).await, "--commit-mode");
     assert!(contents(&source, &until).await == *earlier);

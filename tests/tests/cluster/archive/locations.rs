@@ -1,5 +1,7 @@
 //! Where an archive can be.
 
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
+
 use super::support::*;
 use super::*;
 
@@ -20,7 +22,7 @@ async fn a_missing_directory_is_reported_and_never_created() {
     let never_mounted = rw(dir.path(), "first", format!("file://{}/missing", dir.path().display())).await;
     fs::create_dir(&archive).unwrap();
     let unmounted = rw(dir.path(), "second", archive.display()).await;
-    archived(&unmounted, append(&unmounted).await).await;
+    unmounted.until_archived(append(&unmounted).await).await;
     fs::rename(&archive, dir.path().join("aside")).unwrap();
     for node in [never_mounted, unmounted] {
         let lsn = append(&node).await;
@@ -38,9 +40,9 @@ async fn a_damaged_cluster_id_does_not_make_the_archive_another_clusters() {
     let archive = dir.path().join("archive");
     fs::create_dir(&archive).unwrap();
     let mut node = rw(dir.path(), "rw", archive.display()).await;
-    archived(&node, append(&node).await).await;
+    node.until_archived(append(&node).await).await;
     node.kill();
-    let history = &objects(&archive, "history.json")[0];
+    let history = &archived_objects(&archive, "history.json")[0];
     let json = fs::read_to_string(history).unwrap();
     let parsed: serde_json::Value = serde_json::from_str(&json).unwrap();
     let cluster_id = parsed["cluster_id"].as_str().unwrap();
@@ -48,7 +50,7 @@ async fn a_damaged_cluster_id_does_not_make_the_archive_another_clusters() {
 
     node.start().await;
     let lsn = append(&node).await;
-    archived(&node, lsn).await;
+    node.until_archived(lsn).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["lsn"], lsn.get());
 }
 
@@ -68,14 +70,14 @@ async fn a_nested_archive_is_separate_and_a_shared_one_is_refused() {
     fs::create_dir_all(&inner).unwrap();
     for (name, archive) in [("inner", &inner), ("outer", &inner.join(".."))] {
         let node = rw(dir.path(), name, archive.display()).await;
-        archived(&node, append(&node).await).await;
+        node.until_archived(append(&node).await).await;
     }
     for (name, parent) in [("outer", dir.path()), ("inner", &outer)] {
         let (_, state) = restored(parent, "to", &[]).await;
         assert_eq!(Vec::from_iter(state.into_keys()), [ShardName::new(name).unwrap()]);
     }
     assert_eq!(verify(&outer).await.0, 0);
-    delete(objects(&inner, "history.json"));
+    delete_files(archived_objects(&inner, "history.json"));
     rw(dir.path(), "third", inner.display()).await.logged("give each cluster its own").await;
 }
 
@@ -103,7 +105,7 @@ async fn a_node_without_the_archive_is_reported() {
     let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
     ro.start().await;
     ro.attached().await;
-    let (_, status) = headwater(&[], &["--nodes", rw.address(), "--deadline", "60s", "status"]).await;
+    let (_, status) = cli(&["--nodes", rw.address(), "--deadline", "60s", "status"]).json().await;
     let mut problems = status["problems"].as_array().unwrap().iter();
     assert!(
         problems.any(|found| found["problem"] == "archive-unset" && found["address"] == ro.address()),

@@ -1,5 +1,7 @@
 //! An archive with the many small objects of a quiet cluster.
 
+use headwater_tests::internal::{NodeExt, archived_objects, start_lsn};
+
 use super::support::*;
 use super::*;
 
@@ -19,11 +21,11 @@ async fn many_objects_take_no_memory_and_make_a_checkpoint_due() {
     rw.set("archive", archive.display()).set("archive-every", "50ms").start().await;
     let client = rw.client(PATIENCE).await;
     let (_, end) = client.append(&ShardName::new("s").unwrap(), vec![7; OBJECTS * 8].into()).await.unwrap();
-    archived(&rw, end).await;
+    rw.until_archived(end).await;
     let before = peak_kib(&rw);
 
-    let last = objects(&archive, ".log").pop().unwrap();
-    for (from, word) in (start_of(&last)..).step_by(8).zip(fs::read(&last).unwrap().chunks(8)) {
+    let last = archived_objects(&archive, ".log").pop().unwrap();
+    for (from, word) in (start_lsn(&last)..).step_by(8).zip(fs::read(&last).unwrap().chunks(8)) {
         fs::write(last.with_file_name(format!("{from:020}-00000008.log")), word).unwrap();
     }
     rw.logged("checkpoint archived").await;

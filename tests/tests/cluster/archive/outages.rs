@@ -1,15 +1,13 @@
 //! Log that is not archived yet when the RW changes or restarts.
 
+use headwater_tests::internal::{NodeExt, archived_objects, start_lsn};
+
 use super::support::*;
 use super::*;
 
 /// The start LSNs of the node's files with that extension, oldest first.
 fn starts(node: &Node, extension: &str) -> Vec<u64> {
-    let files = fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().path());
-    let files = files.filter(|file| file.extension().is_some_and(|found| found == extension));
-    let mut starts = Vec::from_iter(files.map(|file| start_of(&file)));
-    starts.sort();
-    starts
+    node.files(extension).iter().map(|file| start_lsn(file)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,7 +17,7 @@ async fn a_promoted_ro_archives_what_the_previous_rw_could_not() {
     let cluster = start(&archive, "64MiB", &["tcp"]).await;
     let (ro, mut writer) = (&cluster.ros[0], Writer::new(&cluster).await);
     writer.write(5).await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     fs::rename(&archive, &away).unwrap();
     // The RO deletes old segments along with its oldest checkpoint.
     let well_past = writer.end.get() + (256 << 10);
@@ -30,7 +28,7 @@ async fn a_promoted_ro_archives_what_the_previous_rw_could_not() {
     hand_over(&writer.client, "ro0").await;
     fs::rename(&away, &archive).unwrap();
     writer.write(1).await;
-    archived(ro, writer.end).await;
+    ro.until_archived(writer.end).await;
     let (code, report) = verify(&archive).await;
     assert_eq!((code, &report["ranges"][0]["to_lsn"]), (0, &writer.end.get().into()), "{report}");
 }
@@ -61,5 +59,5 @@ async fn the_log_follows_a_checkpoint_without_waiting_for_the_interval() {
     let cluster = Cluster::start(&flags, &[]).await;
     Writer::new(&cluster).await.write(300).await;
     has_checkpoints(&archive, 1).await;
-    archived(&cluster.rw, Lsn::new(start_of(&objects(&archive, ".checkpoint")[0]))).await;
+    cluster.rw.until_archived(Lsn::new(start_lsn(&archived_objects(&archive, ".checkpoint")[0]))).await;
 }

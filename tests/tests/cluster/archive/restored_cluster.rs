@@ -1,5 +1,7 @@
 //! Empty ROs join a restored RW, although it can commit nothing without them.
 
+use headwater_tests::internal::{ClusterExt, NodeExt};
+
 use super::support::*;
 use super::*;
 
@@ -17,35 +19,33 @@ async fn restore_with_history(dir: &Path, flags: &[&str]) -> (Snapshot, Cluster)
     let original = Cluster::start_of_equals(&settings, &["tcp"]).await;
     let mut writer = Writer::new(&original).await;
     write_checkpoints(&mut writer, &original.rw, &archive, 1).await;
-    run_on(&original.rw, &["erase"]).await;
+    original.rw.cli("erase").expect_json(0).await;
     writer.write(1).await;
-    archived(&original.rw, writer.end).await;
+    original.rw.until_archived(writer.end).await;
 
-    let dir = tempfile::tempdir().unwrap();
-    let mut rw = Node::rw(dir.path(), "rw");
-    rw.record_in(original.history());
+    let mut cluster = Cluster::stopped(&[]);
+    cluster.rw.record_in(original.history());
     drop(original);
-    restore_for(&rw, &archive, flags, 0).await;
-    (writer.state, Cluster { rw, ros: Vec::new(), dir })
+    restore_for(&cluster.rw, &archive, flags, 0).await;
+    (writer.state, cluster)
 }
 
 /// Starts the restored RW and two empty ROs, none with a `commit` setting, and then fails over.
 async fn assert_serves(mut cluster: Cluster, flags: &[(&'static str, &str)], expected: &Snapshot) {
     cluster.ros = ["ro0", "ro1"].map(|name| cluster.ro(name, cluster.rw.address(), "tcp")).into();
-    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
+    for node in cluster.nodes_mut() {
         flags.iter().for_each(|(flag, value)| _ = node.set(flag, value));
     }
     // The checkpoint must also serve an RW that has restarted before any RO joined.
     cluster.rw.start().await;
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     cluster.ros.iter_mut().for_each(Node::spawn);
     cluster.all_persisted().await;
     for node in cluster.nodes() {
-        let found = snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap();
+        let found = node.state().await;
         assert!(found == *expected, "{}", node.name());
     }
-    assert_eq!(run_on(&cluster.rw, &["commit-mode"]).await["commit"], "flushed 1");
+    assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
     assert!(!cluster.rw.log().contains("corrupt"), "{}", cluster.rw.log());
 
     for ro in &cluster.ros {
@@ -55,7 +55,7 @@ async fn assert_serves(mut cluster: Cluster, flags: &[(&'static str, &str)], exp
     cluster.rw.kill();
     let promoted = promote(&cluster.ros[0].client(PATIENCE).await, &Promotion::default()).await;
     assert!(promoted.result().fenced);
-    run_on(&cluster.ros[0], &["append", "new", "data"]).await;
+    cluster.ros[0].cli("append new data").expect_json(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,11 @@
 //! Deleting old objects, by `archive prune` or by a lifecycle rule.
 
 use headwater_protocol::status::ArchiveStatus;
+use headwater_tests::internal::{NodeExt, archived_objects, delete_files, flip_bit, start_lsn};
 
 use super::support::*;
 use super::*;
+use crate::fixtures::archive::rfc3339;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_checkpoint_and_the_later_log_are_enough() {
@@ -16,24 +18,24 @@ async fn any_checkpoint_and_the_later_log_are_enough() {
     write_checkpoints(&mut writer, &cluster.rw, &archive, 2).await;
     hand_over(&writer.client, "ro0").await;
     writer.write(10).await;
-    archived(&cluster.ros[0], writer.end).await;
+    cluster.ros[0].until_archived(writer.end).await;
     cluster.ros[0].kill();
     cluster.rw.kill();
 
-    delete(objects(&archive, "history.json"));
-    let checkpoints = objects(&archive, ".checkpoint");
+    delete_files(archived_objects(&archive, "history.json"));
+    let checkpoints = archived_objects(&archive, ".checkpoint");
     for checkpoint in &checkpoints {
         fs::rename(checkpoint, checkpoint.with_extension("aside")).unwrap();
     }
     assert!(restored(dir.path(), "log-only", &[]).await.1 == writer.state);
     for (index, checkpoint) in checkpoints.iter().enumerate() {
-        let from = start_of(checkpoint);
+        let from = start_lsn(checkpoint);
         fs::rename(checkpoint.with_extension("aside"), checkpoint).unwrap();
-        delete(objects(&archive, ".log").iter().filter(|object| end_of(object) <= from));
+        delete_files(archived_objects(&archive, ".log").iter().filter(|object| end_of(object) <= from));
         assert!(restored(dir.path(), &format!("from-{index}"), &[]).await.1 == writer.state);
         let (code, report) = verify(&archive).await;
         assert_eq!((code, &report["ranges"][0]["to_lsn"]), (0, &writer.end.get().into()), "{report}");
-        delete([checkpoint]);
+        delete_files([checkpoint]);
     }
 }
 
@@ -51,11 +53,10 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
     };
     cluster.rw.until("both ROs have the log", flushed_on(2, writer.end)).await;
     cluster.ros[0].kill();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     writer.client = cluster.rw.client(PATIENCE).await;
     writer.write(5).await;
-    archived(&cluster.rw, writer.end).await;
+    cluster.rw.until_archived(writer.end).await;
     cluster.rw.until("one RO has the log", flushed_on(1, writer.end)).await;
     cluster.ros[1].kill();
     cluster.rw.kill();
@@ -66,7 +67,7 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
     let client = abandoned.client(PATIENCE).await;
     promote(&client, &forced).await;
     let (_, lsn) = client.append(&ShardName::new("lost").unwrap(), vec![1; 9000].into()).await.unwrap();
-    archived(abandoned, lsn).await;
+    abandoned.until_archived(lsn).await;
     abandoned.kill();
 
     // The original RW does not know of the higher epoch, which a restore would follow.
@@ -87,14 +88,15 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
     survivor.set("archive", archive.display()).start().await;
     writer.client = survivor.client(PATIENCE).await;
     writer.write(5).await;
-    archived(survivor, writer.end).await;
+    survivor.until_archived(writer.end).await;
     survivor.kill();
 
-    delete(objects(&archive, "history.json"));
+    delete_files(archived_objects(&archive, "history.json"));
     // Of two directories of one epoch, the one with the higher node id is tried first.
-    let abandoned = objects(&archive, ".log").into_iter().find(|object| end_of(object) == lsn.get()).unwrap();
+    let abandoned =
+        archived_objects(&archive, ".log").into_iter().find(|object| end_of(object) == lsn.get()).unwrap();
     let abandoned = abandoned.parent().unwrap();
-    let last = format!("{:020}-ffffffff-ffff-ffff-ffff-ffffffffffff", start_of(abandoned));
+    let last = format!("{:020}-ffffffff-ffff-ffff-ffff-ffffffffffff", start_lsn(abandoned));
     fs::rename(abandoned, archive.join(last)).unwrap();
     assert!(restored(dir.path(), "to", &[]).await.1 == writer.state);
 }
@@ -108,18 +110,18 @@ async fn prune_keeps_the_retention_period_restorable() {
     write_checkpoints(&mut writer, &cluster.rw, &archive, 3).await;
     cluster.rw.kill();
     // The name has a checkpoint's time: make the first two ten and five days old.
-    for (checkpoint, days) in objects(&archive, ".checkpoint").iter().zip([10, 5]) {
+    for (checkpoint, days) in archived_objects(&archive, ".checkpoint").iter().zip([10, 5]) {
         let (stem, _) = checkpoint.to_str().unwrap().rsplit_once('-').unwrap();
         let time_ms = now_ms() - days * 86_400_000;
         set_uploaded(checkpoint, time_ms);
         fs::rename(checkpoint, format!("{stem}-{time_ms:020}.checkpoint")).unwrap();
     }
-    let checkpoints = objects(&archive, ".checkpoint");
+    let checkpoints = archived_objects(&archive, ".checkpoint");
     let notes = checkpoints[0].with_file_name("notes.txt");
     fs::write(&notes, "not an object").unwrap();
     let interrupted = [0, 2].map(|i| checkpoints[i].with_extension("checkpoint#9"));
     interrupted.iter().for_each(|upload| fs::write(upload, "part").unwrap());
-    let before = objects(&archive, "");
+    let before = archived_objects(&archive, "");
 
     assert_eq!(prune(&archive, &["--keep", "30 days"]).await.1["objects"], 0);
     let (_, planned) = prune(&archive, &["--keep", "3d", "--dry-run"]).await;
@@ -130,29 +132,29 @@ async fn prune_keeps_the_retention_period_restorable() {
     flip();
     assert_eq!(prune(&archive, &["--keep", "3d"]).await.0, 6);
     flip();
-    assert_eq!(objects(&archive, ""), before);
+    assert_eq!(archived_objects(&archive, ""), before);
 
     let (_, pruned) = prune(&archive, &["--keep", "3d"]).await;
-    assert_eq!(pruned["objects"], before.len() - objects(&archive, "").len());
+    assert_eq!(pruned["objects"], before.len() - archived_objects(&archive, "").len());
     assert_eq!(pruned["bytes"], planned["bytes"]);
     assert_eq!(interrupted.map(|upload| upload.exists()), [false, true]);
-    assert_eq!(objects(&archive, ".checkpoint"), checkpoints[1..]);
-    assert!(end_of(&objects(&archive, ".log")[0]) >= start_of(&checkpoints[1]) && notes.exists());
+    assert_eq!(archived_objects(&archive, ".checkpoint"), checkpoints[1..]);
+    assert!(end_of(&archived_objects(&archive, ".log")[0]) >= start_lsn(&checkpoints[1]) && notes.exists());
     let (code, report) = verify(&archive).await;
     assert_eq!(code, 0, "{report}");
     let oldest = report["ranges"][0]["from_lsn"].as_u64().unwrap();
-    assert!(oldest < start_of(&checkpoints[2]));
+    assert!(oldest < start_lsn(&checkpoints[2]));
     let (_, time_ms, expected) = writer.states.iter().find(|state| state.0.get() >= oldest).unwrap();
     assert!(restored(dir.path(), "oldest", &["--time", &rfc3339(*time_ms)]).await.1 == *expected);
 
     // The RW still has some of the log that this deletes, and must not upload it again.
     prune(&archive, &["--keep", "0s"]).await;
-    let first = objects(&archive, ".log").remove(0);
+    let first = archived_objects(&archive, ".log").remove(0);
     cluster.rw.start().await;
     writer.client = cluster.rw.client(PATIENCE).await;
     writer.write(1).await;
-    archived(&cluster.rw, writer.end).await;
-    assert_eq!(objects(&archive, ".log")[0], first);
+    cluster.rw.until_archived(writer.end).await;
+    assert_eq!(archived_objects(&archive, ".log")[0], first);
     assert!(restored(dir.path(), "latest", &[]).await.1 == writer.state);
 }
 
@@ -169,8 +171,8 @@ async fn an_idle_rw_replaces_expired_and_truncated_objects() {
         (&[".checkpoint", ".json"], true),
     ];
     for (suffixes, truncate) in rounds {
-        for object in suffixes.iter().flat_map(|suffix| objects(&archive, suffix)) {
-            if truncate { fs::write(object, "").unwrap() } else { delete([object]) }
+        for object in suffixes.iter().flat_map(|suffix| archived_objects(&archive, suffix)) {
+            if truncate { fs::write(object, "").unwrap() } else { delete_files([object]) }
         }
         let is_repaired = || async {
             let (_, report) = verify(&archive).await;

@@ -2,38 +2,31 @@
 
 use std::collections::BTreeSet;
 
+use headwater_tests::internal::{NodeExt, S3Proxy, cli};
 use headwater_tests::s3::S3;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::s3_proxy::S3Proxy;
-use super::support::headwater;
 use super::*;
 
 pub(super) const ARCHIVE: &str = "s3://bucket/backups/main";
 
 pub(super) fn use_archive(node: &mut Node, archive: &str, endpoint: &str) {
     node.set("archive", archive).set("archive-every", "50ms");
-    for (name, value) in S3::variables(endpoint) {
-        node.set_variable(name, value);
-    }
+    node.use_s3(endpoint);
 }
 
 pub(super) async fn append_and_archive(rw: &Node, sizes: &[usize]) -> Lsn {
     let (client, shard, mut end) = (rw.client(PATIENCE).await, ShardName::new("s").unwrap(), Lsn::ZERO);
     for size in sizes {
         end = client.append(&shard, vec![7; *size].into()).await.unwrap().1;
-        archived(rw, end).await;
+        rw.until_archived(end).await;
     }
     end
 }
 
-pub(super) async fn state(node: &Node) -> Snapshot {
-    snapshot(&node.connect().await, Consistency::Strong, PATIENCE).await.unwrap()
-}
-
 async fn succeed(server: &S3, args: &[&str]) -> Value {
-    let (code, output) = headwater(&S3::variables(server.address()), args).await;
+    let (code, output) = cli(args).variables(&S3::variables(server.address())).json().await;
     assert_eq!(code, 0, "{args:?}: {output}");
     output
 }
@@ -42,7 +35,7 @@ pub(super) async fn restored_state(server: &S3, dir: &Path) -> Snapshot {
     let mut node = Node::rw(dir, "restored").as_shipped();
     succeed(server, &["restore", ARCHIVE, "--to", node.data_dir().to_str().unwrap()]).await;
     node.start().await;
-    state(&node).await
+    node.state().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,10 +43,10 @@ async fn log_is_uploaded_once_and_a_late_put_changes_nothing() {
     let (dir, server) = (tempfile::tempdir().unwrap(), S3::start().await);
     let proxy = S3Proxy::start(&server).await;
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    use_archive(&mut rw, ARCHIVE, &proxy.address);
+    use_archive(&mut rw, ARCHIVE, proxy.address());
     rw.start().await;
     let end = append_and_archive(&rw, &[4_000_000, 1, 1, 1, 1, 1]).await;
-    let expected = state(&rw).await;
+    let expected = rw.state().await;
     rw.kill();
 
     // Each request arrives once more, in reverse order, as if its first attempt had timed out on the way.
@@ -81,7 +74,7 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     nested.kill();
 
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    use_archive(&mut rw, ARCHIVE, &proxy.address);
+    use_archive(&mut rw, ARCHIVE, proxy.address());
     rw.set("checkpoint-bytes", "1MiB").start().await;
     // The record spans two log objects, and the checkpoint has two parts.
     append_and_archive(&rw, &[1, 9 << 20]).await;
@@ -97,8 +90,8 @@ async fn a_bucket_seeds_an_ro_and_is_pruned_verified_and_restored() {
     use_archive(&mut ro, ARCHIVE, server.address());
     ro.start().await;
     ro.attached().await;
-    let expected = state(&rw).await;
-    assert!(state(&ro).await == expected && ro.log().contains("fetching a checkpoint from the archive"));
+    let expected = rw.state().await;
+    assert!(ro.state().await == expected && ro.log().contains("fetching a checkpoint from the archive"));
     rw.kill();
 
     assert!(server.request("DELETE", &proxy.uploads("history.json")[0].path));
@@ -113,7 +106,7 @@ async fn x4_erased_entries_leave_a_bucket_of_offloaded_files() {
     cluster.rw.kill();
     use_archive(&mut cluster.rw, ARCHIVE, server.address());
     cluster.rw.set("offload-above", "0").start().await;
-    crate::erase::write_and_remove(&cluster).await;
+    crate::fixtures::erase::write_and_remove(&cluster).await;
     cluster.rw.until_report("it offloads", |report| report.history.as_ref().unwrap().files == 0).await;
     succeed(&server, &["--nodes", cluster.rw.address(), "erase"]).await;
     succeed(&server, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await;
@@ -121,10 +114,10 @@ async fn x4_erased_entries_leave_a_bucket_of_offloaded_files() {
     succeed(&server, &["restore", ARCHIVE, "--to", restored.data_dir().to_str().unwrap()]).await;
     restored.start().await;
     for node in [&cluster.rw, &restored] {
-        crate::cold::assert_serves(node, 0..200).await;
+        crate::fixtures::history::assert_serves(node, 0..200).await;
     }
-    assert_eq!(crate::erase::copies(cluster.dir.path()).len(), 0);
+    assert_eq!(crate::fixtures::erase::copies(cluster.dir.path()).len(), 0);
     // Moto keeps its objects in memory.
     let bucket = server.dir().join("data/bucket");
-    assert!(!bucket.exists() || crate::erase::copies(&bucket).is_empty());
+    assert!(!bucket.exists() || crate::fixtures::erase::copies(&bucket).is_empty());
 }

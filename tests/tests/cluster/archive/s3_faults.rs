@@ -1,19 +1,18 @@
 //! Buckets that are slow, locked or partly unreadable.
 
 use headwater_protocol::status::NodeReport;
+use headwater_tests::internal::{NodeExt, S3Fault, S3Proxy, cli};
 use headwater_tests::s3::S3;
 use tempfile::TempDir;
 
-use super::s3::{ARCHIVE, append_and_archive, restored_state, state, use_archive};
-use super::s3_proxy::{Fault, S3Proxy};
-use super::support::headwater;
+use super::s3::{ARCHIVE, append_and_archive, restored_state, use_archive};
 use super::*;
 
 async fn prepare() -> (TempDir, S3, S3Proxy, Node) {
     let (dir, server) = (tempfile::tempdir().unwrap(), S3::start().await);
     let proxy = S3Proxy::start(&server).await;
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    use_archive(&mut rw, ARCHIVE, &proxy.address);
+    use_archive(&mut rw, ARCHIVE, proxy.address());
     rw.set("checkpoint-bytes", "1MiB");
     (dir, server, proxy, rw)
 }
@@ -39,12 +38,12 @@ async fn checksums_are_sent_once_a_bucket_requires_them() {
         proxy.inject(move |request| {
             let is_rejected =
                 request.starts_with("PUT") && request.contains("x-amz-checksum-") != is_required;
-            is_rejected.then_some(Fault::Status(400))
+            is_rejected.then_some(S3Fault::Status(400))
         });
         append_and_archive(&rw, &[1, size]).await;
     }
     rw.logged("checkpoint archived").await;
-    assert!(restored_state(&server, dir.path()).await == state(&rw).await);
+    assert!(restored_state(&server, dir.path()).await == rw.state().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,12 +54,12 @@ async fn slow_transfers_outlast_the_timeout_but_a_silent_server_does_not() {
     append_and_archive(&rw, &[1 << 20]).await;
     rw.logged("checkpoint archived").await;
     for size in [1, 128 << 10] {
-        let mut fault = Some(Fault::NoResponse);
+        let mut fault = Some(S3Fault::NoResponse);
         proxy.inject(move |request| fault.take_if(|_| request.starts_with("PUT")));
         append_and_archive(&rw, &[size]).await;
     }
-    let variables = [&S3::variables(&proxy.address)[..], &[("AWS_TIMEOUT", "1s".into())]].concat();
-    let (code, report) = headwater(&variables, &["archive", "verify", ARCHIVE]).await;
+    let variables = [&S3::variables(proxy.address())[..], &[("AWS_TIMEOUT", "1s".into())]].concat();
+    let (code, report) = cli(&["archive", "verify", ARCHIVE]).variables(&variables).json().await;
     assert_eq!((code, &report["checkpoints"]), (0, &1.into()), "{report}");
 }
 
@@ -75,7 +74,7 @@ async fn unreadable_objects_are_reported_and_logged_once() {
     for (warnings, name) in [(1, ".checkpoint"), (2, &last)] {
         let cold = format!("{name} HTTP");
         proxy.inject(move |request| {
-            (request.starts_with("GET") && request.contains(&cold)).then_some(Fault::Status(403))
+            (request.starts_with("GET") && request.contains(&cold)).then_some(S3Fault::Status(403))
         });
         let first = rw.until_report("it names the object", |report| error(report).contains(name)).await;
         let second = rw.until_report("it fails again", |report| error(report) != error(&first)).await;
@@ -102,10 +101,10 @@ async fn a_checkpoint_that_cannot_be_deleted_keeps_its_log() {
         request
             .contains("?delete")
             .then(|| deletions.send(request.to_owned()).unwrap())
-            .map(|()| Fault::Status(403))
+            .map(|()| S3Fault::Status(403))
     });
-    let variables = S3::variables(&proxy.address);
-    assert_eq!(headwater(&variables, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await.0, 1);
+    let variables = S3::variables(proxy.address());
+    assert_eq!(cli(&["archive", "prune", ARCHIVE, "--keep", "0s"]).variables(&variables).json().await.0, 1);
     let requests = String::from_iter(seen.try_iter());
     assert!(requests.contains(".checkpoint<") && !requests.contains(".log<"), "{requests}");
 }
@@ -116,8 +115,7 @@ async fn an_audit_lists_only_recent_objects_and_still_repairs_them() {
     rw.set("segment-bytes", "4MiB").set("archive-every", "10ms").start().await;
     // The new epoch starts a ring buffer later, and two checkpoints let the RW delete the first.
     append_and_archive(&rw, &[1]).await;
-    rw.kill();
-    rw.start().await;
+    rw.restart().await;
     write_two_checkpoints(&rw).await;
     let (listings, seen) = tokio::sync::watch::channel(0);
     proxy.inject(move |request| {

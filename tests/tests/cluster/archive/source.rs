@@ -2,14 +2,14 @@
 
 use std::os::unix::fs::FileExt;
 
+use headwater_tests::internal::NodeExt;
+
 use super::support::*;
 use super::*;
 
 /// Flips a bit at `offset` from the first run of `byte` in the RW's files with that extension.
 fn corrupt(rw: &Node, extension: &str, byte: u8, offset: isize) {
-    let mut files = Vec::from_iter(fs::read_dir(rw.data_dir()).unwrap().map(|entry| entry.unwrap().path()));
-    files.sort();
-    for path in files.iter().filter(|path| path.extension().is_some_and(|found| found == extension)) {
+    for path in &rw.files(extension) {
         let bytes = fs::read(path).unwrap();
         if let Some(at) = bytes.windows(64).position(|window| window == [byte; 64]) {
             let (file, at) =
@@ -41,7 +41,7 @@ async fn is_kept_out(extension: &str, size: usize, offset: isize, logged: &str) 
     rw.logged(logged).await;
     let (_, end) = client.append(&shard, "last".into()).await.unwrap();
     rw.logged("checkpoint archived").await;
-    archived(&rw, end).await;
+    rw.until_archived(end).await;
     rw.until_report("the gap is closed", |report| !report.archive.as_ref().unwrap().has_gap).await;
 
     let (_, report) = verify(&archive).await;

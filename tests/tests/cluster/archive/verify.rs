@@ -1,11 +1,10 @@
 //! `archive verify` finds corruption and gaps, and `restore` agrees with it.
 
-use std::process::Command;
-
-use headwater_tests::cluster::program;
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, flip_bit, start_lsn};
 
 use super::support::*;
 use super::*;
+use crate::fixtures::archive::rfc3339;
 
 /// Asserts that `verify` reports `problem`, and that both ends of each range that it lists can be restored.
 async fn assert_problem(archive: &Path, problem: &str, ranges: usize) {
@@ -29,15 +28,15 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
     let mut writer = Writer::new(&cluster).await;
     write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
     cluster.rw.kill();
-    let first_epoch = objects(&archive, ".log").len();
+    let first_epoch = archived_objects(&archive, ".log").len();
     cluster.rw.set("checkpoint-bytes", "1GiB").start().await;
     writer.client = cluster.rw.client(PATIENCE).await;
     for _ in 0..2 {
         writer.write(1).await;
-        archived(&cluster.rw, writer.end).await;
+        cluster.rw.until_archived(writer.end).await;
     }
     cluster.rw.kill();
-    let (log, checkpoints) = (objects(&archive, ".log"), objects(&archive, ".checkpoint"));
+    let (log, checkpoints) = (archived_objects(&archive, ".log"), archived_objects(&archive, ".checkpoint"));
     let (code, report) = verify(&archive).await;
     assert_eq!((code, &report["checkpoints"]), (0, &checkpoints.len().into()), "{report}");
     assert_eq!(report["ranges"][0]["to_lsn"], writer.end.get());
@@ -57,25 +56,25 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
     fs::write(&history, format!("{before}ffffffff-ffff-ffff-ffff-ffffffffffff{after}")).unwrap();
     assert_problem(&archive, &format!("{} is corrupt", history.display()), 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["lsn"], writer.end.get());
-    delete([history]);
+    delete_files([history]);
 
     fs::write(last, &fs::read(last).unwrap()[..8]).unwrap();
     assert_problem(&archive, &format!("to {} is missing", writer.end), 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
 
-    delete([&log[first_epoch]]);
+    delete_files([&log[first_epoch]]);
     assert_problem(&archive, "nor the start of its log", 1).await;
     assert_eq!(restore_anywhere(&archive, &[]).await.1["is_cut_short"], true);
     assert_eq!(restore_anywhere(&archive, &["--time", &rfc3339(now_ms())]).await.0, 1);
 
-    delete([&log[1]]);
+    delete_files([&log[1]]);
     assert_problem(
         &archive,
-        &format!("from LSN {} to {} is missing", start_of(&log[1]), start_of(&log[2])),
+        &format!("from LSN {} to {} is missing", start_lsn(&log[1]), start_lsn(&log[2])),
         2,
     )
     .await;
-    delete(checkpoints.iter().chain([&log[0]]));
+    delete_files(checkpoints.iter().chain([&log[0]]));
     assert_problem(&archive, "nothing can be restored", 0).await;
 }
 
@@ -86,8 +85,8 @@ async fn checkpoints_without_their_log_are_a_gap() {
     let mut cluster = start(&archive, "64MiB", &[]).await;
     write_checkpoints(&mut Writer::new(&cluster).await, &cluster.rw, &archive, 2).await;
     cluster.rw.kill();
-    delete(objects(&archive, ".log").into_iter().skip(1));
-    for checkpoint in objects(&archive, ".checkpoint") {
+    delete_files(archived_objects(&archive, ".log").into_iter().skip(1));
+    for checkpoint in archived_objects(&archive, ".checkpoint") {
         fs::File::open(checkpoint)
             .unwrap()
             .set_modified(SystemTime::now() - Duration::from_secs(3600))
@@ -105,7 +104,7 @@ async fn restore_names_a_skipped_checkpoint_and_prints_a_usable_command() {
     let mut writer = Writer::new(&cluster).await;
     write_checkpoints(&mut writer, &cluster.rw, &archive, 1).await;
     cluster.rw.kill();
-    let checkpoints = objects(&archive, ".checkpoint");
+    let checkpoints = archived_objects(&archive, ".checkpoint");
     for checkpoint in &checkpoints {
         let mut bytes = fs::read(checkpoint).unwrap();
         // The format version.
@@ -114,10 +113,8 @@ async fn restore_names_a_skipped_checkpoint_and_prints_a_usable_command() {
     }
     let oldest = checkpoints[0].to_str().unwrap();
     assert_problem(&archive, oldest, 1).await;
-    let mut command = Command::new(program("headwater"));
-    let output =
-        command.args(["restore", "archive", "--to", "ann's dir"]).current_dir(&dir).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let output = cli(&["restore", "archive", "--to", "ann's dir"]).dir(&dir).run().await;
+    let text = output.stdout + &output.stderr;
     for expected in [oldest, &format!("up to LSN {}", writer.end), r"--data-dir 'ann'\''s dir' "] {
         assert!(text.contains(expected), "{expected}: {text}");
     }

@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use headwater_protocol::status::Role;
 use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port, program};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{NodeExt, cli, until_new_rw};
 
-use super::{SHORT_TTL, append, settled};
+use super::SHORT_TTL;
+use crate::fixtures::failover::append;
 
 /// An RW and an RO, with one archived write.
 async fn archived(etcd: &Etcd, ttl: &str, archive: &Path) -> Cluster {
@@ -19,7 +20,7 @@ async fn archived(etcd: &Etcd, ttl: &str, archive: &Path) -> Cluster {
         [("etcd", etcd.endpoint()), ("etcd-ttl", ttl), ("archive", archive), ("archive-every", "50ms")];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let lsn = append(&cluster.client().await, "one").await;
-    cluster.rw.until("it is archived", |status| status.positions.archived >= Some(lsn)).await;
+    cluster.rw.until_archived(lsn).await;
     cluster
 }
 
@@ -30,7 +31,7 @@ async fn the_handover_at_shutdown_does_not_wait_for_the_archive() {
     fs::rename(dir.path().join("archive"), dir.path().join("away")).unwrap();
     append(&cluster.client().await, "two").await;
     cluster.rw.terminate();
-    settled(&[&cluster.ros[0]], Epoch::new(1)).await;
+    until_new_rw(&[&cluster.ros[0]], Epoch::new(1)).await;
     cluster.rw.exited().await;
     let log = cluster.rw.log();
     let at = |line| log.find(line).expect(line);
@@ -43,13 +44,7 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
     let archive = dir.path().join("archive");
     let mut original = archived(&etcd, SHORT_TTL, &archive).await;
     let mut copy = Node::rw(dir.path(), "copy");
-    let restore = Command::new(program("headwater"))
-        .arg("restore")
-        .arg(&archive)
-        .arg("--to")
-        .arg(copy.data_dir())
-        .output();
-    assert!(restore.unwrap().status.success());
+    cli("restore").arg(&archive).arg("--to").arg(copy.data_dir()).run().await.expect_code(0);
     copy.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).start().await;
     let problem =
         |report: &headwater_protocol::status::NodeReport| report.health.as_ref()?.etcd_error.clone();
@@ -71,11 +66,11 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
 
     original.rw.start().await;
     original.ros[0].start().await;
-    settled(&Vec::from_iter(original.nodes()), Epoch::new(1)).await;
+    until_new_rw(&Vec::from_iter(original.nodes()), Epoch::new(1)).await;
     let head =
         original.client().await.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "one");
-    settled(&[&copy, &ro], Epoch::NONE).await;
+    until_new_rw(&[&copy, &ro], Epoch::NONE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,9 +80,7 @@ async fn f21_a_restored_node_is_elected_with_the_restored_mode() {
     let archive = dir.path().join("archive");
     drop(archived(&etcd, SHORT_TTL, &archive).await);
     let mut node = Node::rw(dir.path(), "restored");
-    let mut restore = Command::new(program("headwater"));
-    restore.args(["restore", "--commit-mode", "flushed:1", "--to"]).arg(node.data_dir()).arg(&archive);
-    assert!(restore.output().unwrap().status.success());
+    cli("restore --commit-mode flushed:1 --to").arg(node.data_dir()).arg(&archive).run().await.expect_code(0);
     node.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).set("commit", "local").start().await;
     let status = node.until("it is elected", |status| status.role == Role::Rw).await;
     assert_eq!(status.commit, Some(CommitMode::Flushed(1)));

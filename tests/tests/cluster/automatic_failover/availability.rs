@@ -5,16 +5,17 @@ use std::{fs, io};
 
 use headwater_client::{Cas, Options, Promotion};
 use headwater_failover::NodeView;
-use headwater_harness::small_disk::SmallDisk;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually, report_skipped};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, until_new_rw};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 use tempfile::TempDir;
 
-use super::{SHORT_TTL, append, cluster, settled};
+use super::{SHORT_TTL, cluster};
+use crate::fixtures::failover::append;
 
 const FIRST: Epoch = Epoch::new(1);
 /// Longer than a test waits, so only a preemption can free the key.
@@ -26,12 +27,7 @@ fn flags<'a>(etcd: &'a str, ttl: &'a str) -> [(&'static str, &'a str); 3] {
 
 /// Waits until every node knows that all three count, and writes the entry "before".
 async fn prepare(cluster: &Cluster) {
-    for node in cluster.nodes() {
-        node.until("all members count", |status| {
-            status.members.nodes.iter().filter(|m| m.counts).count() == 3
-        })
-        .await;
-    }
+    cluster.until_all_count().await;
     append(&cluster.client().await, "before").await;
 }
 
@@ -40,10 +36,7 @@ async fn behind_proxy(etcd: &Etcd, rw_etcd: &str, ttl: &str) -> (Cluster, Proxy)
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&flags(rw_etcd, ttl)).await;
     for name in ["ro0", "ro1"] {
         let mut ro = cluster.ro(name, proxy.address(), "tcp");
-        for (flag, value) in flags(etcd.endpoint(), ttl) {
-            ro.set(flag, value);
-        }
-        ro.start().await;
+        ro.set_flags(&flags(etcd.endpoint(), ttl)).start().await;
         cluster.ros.push(ro);
     }
     prepare(&cluster).await;
@@ -52,19 +45,13 @@ async fn behind_proxy(etcd: &Etcd, rw_etcd: &str, ttl: &str) -> (Cluster, Proxy)
 
 /// Starts `rw`, which reaches etcd at `rw_etcd`, and two ROs that advertise the returned proxies.
 async fn around(mut rw: Node, dir: TempDir, etcd: &Etcd, rw_etcd: &str) -> (Cluster, Vec<Proxy>) {
-    for (flag, value) in flags(rw_etcd, SHORT_TTL) {
-        rw.set(flag, value);
-    }
-    rw.start().await;
+    rw.set_flags(&flags(rw_etcd, SHORT_TTL)).start().await;
     let mut cluster = Cluster { rw, ros: Vec::new(), dir };
     let mut proxies = Vec::new();
     for transport in ["shm", "tcp"] {
         let mut ro = cluster.ro(&format!("ro{}", proxies.len()), cluster.rw.address(), transport);
         let proxy = Proxy::start(ro.address()).await;
-        for (flag, value) in flags(etcd.endpoint(), SHORT_TTL) {
-            ro.set(flag, value);
-        }
-        ro.set("advertise", proxy.address()).start().await;
+        ro.set_flags(&flags(etcd.endpoint(), SHORT_TTL)).set("advertise", proxy.address()).start().await;
         ro.attached().await;
         cluster.ros.push(ro);
         proxies.push(proxy);
@@ -80,7 +67,7 @@ async fn an_ro_takes_over(cluster: &Cluster) {
 
 /// The same for one of `nodes`, in a new epoch.
 async fn one_takes_over(nodes: &[&Node]) {
-    let (name, _) = settled(nodes, FIRST).await;
+    let (name, _) = until_new_rw(nodes, FIRST).await;
     let client = nodes.iter().find(|ro| ro.name() == name).unwrap().client(PATIENCE).await;
     let head = client.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "before");
@@ -110,7 +97,7 @@ async fn f14_an_rw_that_the_ros_cannot_reach_loses_the_key() {
     proxy.set(Mode::Held);
     start_uncommitted_write(&cluster.rw).await;
     an_ro_takes_over(&cluster).await;
-    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +123,7 @@ async fn replace_hung_rw(to_etcd: Mode) {
     an_ro_takes_over(&cluster).await;
     host.set_disk_hangs(false);
     proxy.set(Mode::Open);
-    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -184,17 +171,11 @@ async fn f14_an_ro_without_a_lease_reports_whether_it_finds_the_rw_serving() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f16_a_slow_rw_is_replaced_only_by_faster_ros() {
-    let (etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
-    let mut cluster = Cluster { rw: Node::rw(dir.path(), "rw"), ros: Vec::new(), dir };
-    cluster.ros = ["ro0", "ro1"].map(|name| cluster.ro(name, cluster.rw.address(), "tcp")).into();
-    let mut hosts = Vec::new();
-    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
-        hosts.push(FaultyHost::of(node, cluster.dir.path()));
-        for (flag, value) in flags(etcd.endpoint(), SHORT_TTL) {
-            node.set(flag, value);
-        }
-        node.start().await;
-    }
+    let etcd = Etcd::start().await;
+    let mut cluster = Cluster::stopped(&["tcp", "tcp"]);
+    let dir = cluster.dir.path().to_owned();
+    let hosts = Vec::from_iter(cluster.nodes_mut().map(|node| FaultyHost::of(node, &dir)));
+    cluster.set_all(&flags(etcd.endpoint(), SHORT_TTL)).start_all().await;
     prepare(&cluster).await;
     hosts.iter().for_each(|host| host.set_flush_delay_s(3));
     let mut load = cluster.load(1);
@@ -206,7 +187,7 @@ async fn f16_a_slow_rw_is_replaced_only_by_faster_ros() {
     hosts[1..].iter().for_each(|host| host.set_flush_delay_s(0));
     an_ro_takes_over(&cluster).await;
     hosts[0].set_flush_delay_s(0);
-    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), FIRST).await;
     load.stop().await.assert_linearizable();
 }
 
@@ -223,10 +204,7 @@ async fn replace_full_rw(also: Also, why: &str) {
     let etcd = Etcd::start().await;
     let (dir, etcd_proxy) = (tempfile::tempdir().unwrap(), Proxy::start(etcd.endpoint()).await);
     let mounts = tempfile::tempdir().unwrap();
-    let disk = match SmallDisk::mount(&mounts.path().join("disk"), 2 << 20) {
-        Ok(disk) => disk,
-        Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
-    };
+    let Some(disk) = mount_small_disk(&mounts.path().join("disk"), 2 << 20) else { return };
     let mut rw = Node::rw(dir.path(), "rw");
     rw.set("data-dir", disk.path().join("rw").display());
     let host = FaultyHost::of(&mut rw, dir.path());
@@ -254,7 +232,7 @@ async fn replace_full_rw(also: Also, why: &str) {
     fs::remove_file(ballast).unwrap();
     host.set_disk_hangs(false);
     proxies.iter().chain([&etcd_proxy]).for_each(|proxy| proxy.set(Mode::Open));
-    settled(&Vec::from_iter(cluster.nodes()), FIRST).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), FIRST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

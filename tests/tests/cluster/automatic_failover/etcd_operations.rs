@@ -6,8 +6,10 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, eventually};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::until_new_rw;
 
-use super::{SHORT_TTL, append, cluster, settled};
+use super::{SHORT_TTL, cluster};
+use crate::fixtures::failover::append;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_healthy_cluster_makes_no_revisions() {
@@ -74,7 +76,7 @@ async fn thirty_etcd_leader_kills_cause_no_failover() {
     let (client, nodes) = (cluster.client().await, Vec::from_iter(cluster.nodes()));
     let mut deposed = 0;
     for kill in 1..=30 {
-        let before = settled(&nodes, Epoch::NONE).await;
+        let before = until_new_rw(&nodes, Epoch::NONE).await;
         let killed = leader(&members, None).await;
         members[killed].kill();
         let at = tokio::time::Instant::now();
@@ -83,7 +85,7 @@ async fn thirty_etcd_leader_kills_cause_no_failover() {
         // A lease that was last renewed before the kill has expired by then.
         tokio::time::sleep_until(at + Duration::from_secs(6)).await;
         members[killed].restart().await;
-        deposed += usize::from(settled(&nodes, Epoch::NONE).await != before);
+        deposed += usize::from(until_new_rw(&nodes, Epoch::NONE).await != before);
         append(&client, "entry").await;
         println!(
             "kill {kill}: etcd had no leader for {} ms; {deposed} RWs deposed so far",

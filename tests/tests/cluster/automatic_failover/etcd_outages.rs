@@ -6,9 +6,11 @@ use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{ClusterExt, until_new_rw};
 use headwater_tests::proxy::{Mode, Proxy};
 
-use super::{SHORT_TTL, append, settled};
+use super::SHORT_TTL;
+use crate::fixtures::failover::append;
 
 const LEASE: Duration = Duration::from_secs(2);
 const WITHOUT_LEASE: &str = "serving while every member confirms";
@@ -22,7 +24,7 @@ async fn cluster_with_lease(etcd: &Etcd, proxy: &Proxy, lease: &str) -> Cluster 
     let flags = [("etcd-ttl", SHORT_TTL), ("commit", "flushed 1"), ("lease", lease)];
     let mut cluster = Cluster::start(&[&flags[..], &[("etcd", proxy.address())]].concat(), &[]).await;
     for transport in ["shm", "tcp"] {
-        super::add_ro(&mut cluster, transport, &[&flags[..], &[("etcd", etcd.endpoint())]].concat()).await;
+        cluster.add_ro_with(transport, &[&flags[..], &[("etcd", etcd.endpoint())]].concat()).await;
     }
     append(&cluster.client().await, "one").await;
     cluster
@@ -46,7 +48,10 @@ async fn the_rw_serves_through_an_etcd_outage_and_takes_the_key_again() {
     etcd.restart().await;
     cluster.rw.logged("etcd leader lease restored").await;
     append(&client, "three").await;
-    assert_eq!(settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await, ("rw".into(), Epoch::new(1)));
+    assert_eq!(
+        until_new_rw(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await,
+        ("rw".into(), Epoch::new(1))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +103,6 @@ async fn the_rw_steps_down_if_etcd_has_recorded_a_later_epoch() {
     keys.put(key, last.to_string(), None).await.unwrap();
     proxy.set(Mode::Open);
     cluster.rw.logged("epoch superseded in etcd").await;
-    settled(&Vec::from_iter(cluster.nodes()), later).await;
+    until_new_rw(&Vec::from_iter(cluster.nodes()), later).await;
     append(&cluster.client().await, "two").await;
 }

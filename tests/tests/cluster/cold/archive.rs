@@ -5,7 +5,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use headwater_protocol::Lsn;
 use headwater_protocol::status::ArchiveStatus;
-use headwater_tests::cluster::{connect, eventually};
+use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, S3Fault, S3Proxy, archived_objects, cli, delete_files, flip_bit, seqno,
+    shard as name,
+};
 use headwater_tests::promotion::hand_over;
 use headwater_tests::s3::S3;
 use headwater_wal::layers::LayerName;
@@ -13,9 +17,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::*;
-use crate::archive::s3_proxy::{Fault, S3Proxy};
-use crate::archive::support::{delete, flip_bit, headwater, objects, rfc3339};
-use crate::commits::support::options;
+use crate::fixtures::archive::rfc3339;
+use crate::fixtures::history::{SHARDS, TINY, assert_serves, corrupt_first_file, data, files, fill};
 
 const CHECKPOINTS: (&str, &str) = ("checkpoint-bytes", "200KiB");
 
@@ -52,7 +55,7 @@ impl Backup {
     }
 
     pub(super) async fn run(&self, args: &[&str], code: i32) -> Value {
-        let (exit, output) = headwater(&self.variables, &[args, &[&self.place]].concat()).await;
+        let (exit, output) = cli(&[args, &[&self.place]].concat()).variables(&self.variables).json().await;
         assert_eq!(exit, code, "{args:?}: {output}");
         output
     }
@@ -69,7 +72,8 @@ impl Backup {
     pub(super) async fn checkpoint_after(&self, rw: &Node, lsn: Lsn) {
         archived(rw).await;
         eventually("a checkpoint is archived", async || {
-            let newest = &headwater(&self.variables, &["restore", &self.place]).await.1["checkpoints"][0];
+            let newest =
+                &cli(&["restore", &self.place]).variables(&self.variables).json().await.1["checkpoints"][0];
             (newest["from"].as_u64()? > lsn.get() && newest["history_end"] != 0).then_some(())
         })
         .await;
@@ -77,7 +81,7 @@ impl Backup {
 
     /// Writes log that leaves no entries, until the archive has a checkpoint after the present.
     pub(super) async fn next_checkpoint(&self, rw: &Node) {
-        let (now, client, pad) = (archived(rw).await, connect(options(rw.address())).await, name("pad"));
+        let (now, client, pad) = (archived(rw).await, rw.unrecorded_client().await, name("pad"));
         eventually("a checkpoint is archived", async || {
             client.put(&pad, vec![0; 16_000].into()).await.unwrap();
             client.delete(&pad).await.unwrap();
@@ -99,7 +103,7 @@ impl Backup {
         let files = |dir: PathBuf| {
             layers::list(&dir).unwrap().into_iter().map(move |name| dir.join(name.to_string()))
         };
-        objects(self.place.as_ref(), layers::DIRECTORY).into_iter().flat_map(files).collect()
+        archived_objects(self.place.as_ref(), layers::DIRECTORY).into_iter().flat_map(files).collect()
     }
 
     pub(super) async fn assert_restores(&self, until: &[&str], seqnos: Range<u64>) {
@@ -146,8 +150,8 @@ pub(super) fn size(files: &[PathBuf]) -> u64 {
 
 /// Waits until the log is archived, and returns its end.
 pub(super) async fn archived(rw: &Node) -> Lsn {
-    let end = direct(rw).await.head(&name("d"), Strong, PATIENCE).await.unwrap().reflects.lsn;
-    rw.until("the log is archived", |status| status.positions.archived >= Some(end)).await;
+    let end = rw.direct().await.head(&name("d"), Strong, PATIENCE).await.unwrap().reflects.lsn;
+    rw.until_archived(end).await;
     end
 }
 
@@ -164,7 +168,7 @@ async fn a_new_rw_with_other_boundaries_continues_the_history() {
     cluster.all_attached().await;
     fill(&cluster, 0..200).await;
     backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
-    let (middle, end) = (archived(&cluster.rw).await, history(&cluster.rw).await.end);
+    let (middle, end) = (archived(&cluster.rw).await, cluster.rw.history_status().await.end);
     let is_uploaded = || backup.files().iter().any(|file| name_of(file).to >= end);
     eventually("the files are archived", async || is_uploaded().then_some(())).await;
     hand_over(&cluster.client().await, "ro0").await;
@@ -204,7 +208,7 @@ async fn truncated_entries_stay_restorable_until_they_are_pruned() {
     // The truncates are of a later millisecond.
     tokio::time::sleep(Duration::from_millis(2)).await;
     for shard in SHARDS {
-        client(&cluster).await.truncate(&name(shard), seqno(390)).await.unwrap();
+        cluster.unrecorded_client().await.truncate(&name(shard), seqno(390)).await.unwrap();
     }
     let is_compacted = |file: &PathBuf| name_of(file).from == Lsn::ZERO && name_of(file).horizon > before;
     eventually("a compacted file is archived", async || backup.files().into_iter().find(is_compacted)).await;
@@ -249,7 +253,7 @@ async fn lost_and_corrupt_files_are_reported_and_uploaded_again() {
     backup.prune(0).await;
 
     let starts = || Vec::from_iter(backup.files().into_iter().filter(|file| name_of(file).from == Lsn::ZERO));
-    delete(starts());
+    delete_files(starts());
     eventually("the idle RW replaces the file", async || starts().pop()).await;
     until_archive(&cluster.rw, "it counts the files", |status| {
         let files = backup.files();
@@ -263,7 +267,7 @@ async fn lost_and_corrupt_files_are_reported_and_uploaded_again() {
     starts().iter().for_each(|file| flip_bit(file));
     assert!(backup.verify(6).await["problems"][0].as_str().unwrap().contains("corrupt history file"));
     backup.assert_restore_fails(&[], 6).await;
-    delete(starts());
+    delete_files(starts());
     let report = backup.verify(6).await;
     assert!(
         report["ranges"][0].is_null() && report["problems"][0].as_str().unwrap().contains("from LSN 0 to")
@@ -285,7 +289,7 @@ async fn a_corrupt_local_file_is_found_offline_and_never_uploaded() {
     fill(&cluster, 0..200).await;
     cluster.rw.logged("checkpoint written").await;
     let dir = cluster.rw.data_dir();
-    let check = async || headwater(&[], &["wal", "check", dir.to_str().unwrap()]).await;
+    let check = async || cli(&["wal", "check", dir.to_str().unwrap()]).json().await;
     assert!(check().await.1["history_bytes"].as_u64() > Some(500_000));
     cluster.rw.kill();
 
@@ -303,7 +307,10 @@ async fn a_corrupt_local_file_is_found_offline_and_never_uploaded() {
     until_archive(&cluster.rw, "it reports the range", has_no_copy).await;
     archived(&cluster.rw).await;
     // The checkpoint is archived for a salvage.
-    eventually("it has the checkpoint", async || objects(backup.place.as_ref(), ".checkpoint").pop()).await;
+    eventually("it has the checkpoint", async || {
+        archived_objects(backup.place.as_ref(), ".checkpoint").pop()
+    })
+    .await;
     cluster.rw.kill();
     // Unless compaction had merged all files before the first kill, the later ones are valid and are uploaded.
     let uploaded = backup.files();
@@ -325,14 +332,12 @@ async fn a_corrupt_local_file_is_found_offline_and_never_uploaded() {
 async fn the_log_reaches_a_bucket_while_history_uploads_hang_and_those_resume() {
     let server = S3::start().await;
     let proxy = S3Proxy::start(&server).await;
-    proxy.inject(|request| request.lines().next()?.contains(".parquet").then_some(Fault::NoResponse));
+    proxy.inject(|request| request.lines().next()?.contains(".parquet").then_some(S3Fault::NoResponse));
     let backup = Backup::in_bucket(&server);
     let mut cluster = Cluster::start(&TINY, &[]).await;
     fill(&cluster, 0..100).await;
     cluster.rw.kill();
-    for (name, value) in S3::variables(&proxy.address) {
-        cluster.rw.set_variable(name, value);
-    }
+    cluster.rw.use_s3(proxy.address());
     backup.start(cluster.rw.set_variable("AWS_TIMEOUT", "2s")).await;
     fill(&cluster, 100..200).await;
     cluster.rw.logged("checkpoint written").await;
@@ -369,7 +374,7 @@ async fn a_log_without_a_checkpoint_is_evicted_during_its_replay_only_if_it_is_l
         node.start().await;
         for byte in 0..entries as u8 {
             let scan =
-                direct(&node).await.scan(&shard, seqno(byte.into()), 1, Strong, PATIENCE).await.unwrap();
+                node.direct().await.scan(&shard, seqno(byte.into()), 1, Strong, PATIENCE).await.unwrap();
             assert!(scan.entries[0].data == vec![byte; 1 << 20]);
         }
     }

@@ -10,6 +10,7 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, v2};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{NodeExt, seqno, shard as name};
 use headwater_tests::promotion::hand_over;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -118,7 +119,7 @@ async fn defer_writes(cluster: &mut Cluster) -> (FaultyHost, Vec<Pending>) {
 
 /// Checks that each write commits, as the only entry of its shard.
 async fn assert_commit_once(rw: &Node, writes: Vec<Pending>) {
-    let rw = direct(rw).await;
+    let rw = rw.direct().await;
     for (pending, write) in writes.into_iter().zip(WRITES) {
         assert_eq!(pending.await.unwrap(), Ok(()), "{}", write.shard);
         let head = rw.head(&name(write.shard), Strong, PATIENCE).await.unwrap().entry.unwrap();
@@ -140,7 +141,7 @@ async fn h6_deferred_writes_fail_at_their_deadline_or_commit_when_the_eviction_c
     // Waiting writes hold neither the writer lock nor an offload permit. This commit is offloaded too, and fits
     // only if its shard counts once.
     let commit = (0..1001).fold(Commit::new(), |commit, _| commit.append(&name("small"), "x"));
-    let outcome = direct(&cluster.rw).await.commit(&commit, PATIENCE).await;
+    let outcome = cluster.rw.direct().await.commit(&commit, PATIENCE).await;
     assert!(matches!(outcome, Ok(Outcome::Committed { .. })), "{outcome:?}");
     host.set_history_hangs(false);
     assert_commit_once(&cluster.rw, waiting).await;

@@ -7,15 +7,18 @@ use headwater_protocol::request::Request::Scan;
 use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
 use headwater_tests::cluster::connect;
+use headwater_tests::internal::{
+    Action, ClusterExt, NodeExt, cli_at, committed, interleave, options_at, seqno, shard as name,
+};
 use serde_json::Value;
 
 use super::*;
-use crate::commits::support::{cli, options};
-use crate::transfer::interleave::{Action, interleave};
+use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, fill};
 
 /// Runs `export` or `import` on a directory of the cluster.
 async fn transfer(cluster: &Cluster, address: &str, command: &str) -> Value {
-    let (code, report) = cli(address, &format!("{command} {}/export", cluster.dir.path().display())).await;
+    let (code, report) =
+        cli_at(address, &format!("{command} {}/export", cluster.dir.path().display())).json().await;
     assert_eq!(code, 0, "{report}");
     report
 }
@@ -33,7 +36,7 @@ async fn an_export_under_writes_is_a_snapshot_and_imports_into_little_memory() {
     fill(&source, 0..200).await;
     // This makes the shards' sizes estimates.
     let cuts = SHARDS.iter().fold(Commit::new(), |commit, shard| commit.truncate(&name(shard), seqno(33)));
-    let (lsn, mut end) = (committed(&client(&source).await, cuts).await, 200);
+    let (lsn, mut end) = (committed(&source.unrecorded_client().await, cuts).await, 200);
     let write = async |request| {
         if let Request::V1(Scan { .. }) = request {
             fill(&source, end..end + 30).await;
@@ -48,7 +51,7 @@ async fn an_export_under_writes_is_a_snapshot_and_imports_into_little_memory() {
     for _ in 0..2 {
         transfer(&source, target.rw.address(), "import").await;
     }
-    assert!(history(&target.rw).await.read_bytes > 0);
+    assert!(target.rw.history_status().await.read_bytes > 0);
     assert_serves(&target.rw, 33..200).await;
 }
 
@@ -74,7 +77,7 @@ async fn exports_and_prefix_watches_leave_a_node_that_cannot_read_its_history() 
     assert!(refused > 0);
 
     let nodes = cluster.nodes().map(|node| node.address().to_owned()).collect();
-    let options = Options { nodes, read_from: ReadFrom::Replicas, forward_to_rw: true, ..options("") };
+    let options = Options { nodes, read_from: ReadFrom::Replicas, forward_to_rw: true, ..options_at("") };
     let mut watch = connect(options).await.watch_prefix(PrefixCursor::new(""));
     let mut entries = BTreeMap::<_, Vec<_>>::new();
     while let PrefixEvent::Entry { shard, entry } = watch.next().await.unwrap().unwrap() {

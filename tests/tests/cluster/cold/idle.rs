@@ -6,11 +6,13 @@ use headwater_client::{ClientError, RetentionPolicy, ShardName};
 use headwater_embedded::Replica;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::archive::Backup;
 use super::limits::append;
 use super::replicas::{SHORT_LOG, new_ro, outrun_log};
 use super::*;
+use crate::fixtures::history::{TINY, assert_entries, data, files};
 
 /// Their heads take three times [`TINY`].
 const STREAMS: u64 = 500;
@@ -21,7 +23,7 @@ fn stream(number: u64) -> ShardName {
 
 /// Appends the entry `seqno` to these streams, without retries.
 async fn extend(rw: &Node, streams: Range<u64>, seqno: u64) {
-    let rw = direct(rw).await;
+    let rw = rw.direct().await;
     for shards in Vec::from_iter(streams.map(stream)).chunks(4) {
         join_all(shards.iter().map(|shard| append(&rw, shard.as_str(), seqno)))
             .await
@@ -32,7 +34,7 @@ async fn extend(rw: &Node, streams: Range<u64>, seqno: u64) {
 
 /// Each kind of read takes its own pass, so that it finds most shards idle.
 async fn assert_streams(node: &Node, seqnos: Range<u64>) {
-    let (node, shards) = (direct(node).await, Vec::from_iter((0..STREAMS).map(stream)));
+    let (node, shards) = (node.direct().await, Vec::from_iter((0..STREAMS).map(stream)));
     let (head, mut metas) = (seqnos.end - 1, Vec::new());
     for shard in &shards {
         let scan = node.scan_with_meta(shard, seqno(0), 10, Strong, PATIENCE).await.unwrap();
@@ -72,7 +74,7 @@ async fn h11_idle_shards_are_served_after_a_crash_a_join_a_restore_and_retention
     assert_streams(&diskless, 0..1).await;
     extend(&cluster.rw, 0..STREAMS, 1).await;
     assert_streams(&ro, 0..2).await;
-    assert!(history(&ro).await.idle_shards > 100);
+    assert!(ro.history_status().await.idle_shards > 100);
 
     backup.next_checkpoint(&cluster.rw).await;
     let mut restored = Node::rw(cluster.dir.path(), "restored");
@@ -82,7 +84,12 @@ async fn h11_idle_shards_are_served_after_a_crash_a_join_a_restore_and_retention
 
     cluster.crash_rw().await;
     let before = cluster.rw.report().await.entries;
-    client(&cluster).await.set_retention(&RetentionPolicy::new("s/").with_max_bytes(1)).await.unwrap();
+    cluster
+        .unrecorded_client()
+        .await
+        .set_retention(&RetentionPolicy::new("s/").with_max_bytes(1))
+        .await
+        .unwrap();
     cluster.rw.until("only the heads are left", |status| status.entries == before + 1 - STREAMS).await;
     assert_streams(&cluster.rw, 1..2).await;
 }
@@ -91,7 +98,7 @@ async fn h11_idle_shards_are_served_after_a_crash_a_join_a_restore_and_retention
 async fn h1_neither_writes_nor_heads_in_use_read_a_file() {
     let cluster = Cluster::start(&TINY, &[]).await;
     let (client, rw, [producer, shard]) =
-        (client(&cluster).await, direct(&cluster.rw).await, ["p", "t"].map(name));
+        (cluster.unrecorded_client().await, cluster.rw.direct().await, ["p", "t"].map(name));
     client.append_once(&producer, 0, &shard, "a".into()).await.unwrap();
     let used = [0, 1, 2, 3].map(stream);
     let read = async || {
@@ -109,14 +116,14 @@ async fn h1_neither_writes_nor_heads_in_use_read_a_file() {
     assert!(error.to_string().contains("other data than receipts"), "{error}");
     extend(&cluster.rw, 10..STREAMS, 1).await;
     rw.list("", "", 1000, Strong, PATIENCE).await.unwrap();
-    let status = history(&cluster.rw).await;
+    let status = cluster.rw.history_status().await;
     assert!(status.idle_shards > 300 && status.read_bytes == 0, "{status:?}");
 
     // These heads have left meanwhile. A read restores one unless an eviction is in progress.
     eventually("they are back in memory", async || {
-        let before = history(&cluster.rw).await.read_bytes;
+        let before = cluster.rw.history_status().await.read_bytes;
         read().await;
-        (before > 0 && history(&cluster.rw).await.read_bytes == before).then_some(())
+        (before > 0 && cluster.rw.history_status().await.read_bytes == before).then_some(())
     })
     .await;
 }
@@ -130,8 +137,8 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
     cluster.rw.kill();
     files(&cluster.rw).iter().for_each(|file| fs::remove_file(file).unwrap());
     cluster.rw.start().await;
-    let (rw, lost) = (direct(&cluster.rw).await, [stream(0)]);
-    let replica = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
+    let (rw, lost) = (cluster.rw.direct().await, [stream(0)]);
+    let replica = Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     for error in
         [rw.head(&lost[0], Strong, PATIENCE).await.err(), rw.heads(&lost, Strong, PATIENCE).await.err()]
     {
@@ -146,7 +153,7 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deletions() {
     let cluster = Cluster::start(&[("memory-quota", "64KiB")], &[]).await;
-    let (rw, mut shards) = (direct(&cluster.rw).await, 0);
+    let (rw, mut shards) = (cluster.rw.direct().await, 0);
     let error = loop {
         match append(&rw, stream(shards).as_str(), 0).await {
             Ok(()) => shards += 1,
@@ -157,7 +164,7 @@ async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deleti
     assert!(error.is_memory_quota() && shards > 600, "{error} after {shards}");
     assert_streams(&cluster.rw, 0..1).await;
     committed(
-        &client(&cluster).await,
+        &cluster.unrecorded_client().await,
         (0..shards).fold(Commit::new(), |commit, shard| commit.delete(&stream(shard))),
     )
     .await;
@@ -169,7 +176,7 @@ async fn h11_a_quota_full_of_heads_has_room_after_the_upgrade_to_format_4() {
     let mut cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
     cluster.rw.kill();
     cluster.rw.unset("log-format-max").start().await;
-    let rw = direct(&cluster.rw).await;
+    let rw = cluster.rw.direct().await;
     let mut count = 0;
     while append(&rw, stream(count).as_str(), 0).await.is_ok() {
         count += 1;
@@ -177,8 +184,10 @@ async fn h11_a_quota_full_of_heads_has_room_after_the_upgrade_to_format_4() {
     }
     // By now the periodic census has counted the full quota. The upgrade does not change its usage.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    assert_eq!(crate::commits::support::cli(cluster.rw.address(), "upgrade-format").await.0, 0);
-    eventually("heads are evicted", async || (history(&cluster.rw).await.idle_shards > 0).then_some(()))
-        .await;
+    assert_eq!(cluster.rw.cli("upgrade-format").json().await.0, 0);
+    eventually("heads are evicted", async || {
+        (cluster.rw.history_status().await.idle_shards > 0).then_some(())
+    })
+    .await;
     extend(&cluster.rw, count..STREAMS, 0).await;
 }

@@ -6,8 +6,10 @@ use futures_util::future::join_all;
 use headwater_client::{Cas, ClientError};
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::*;
+use crate::fixtures::history::{HungFile, TINY, assert_entries, assert_serves, data, fill};
 
 /// Appends entry `number`, without retries.
 pub(super) async fn append(rw: &Connection, shard: &str, number: u64) -> Result<(), Error> {
@@ -32,10 +34,11 @@ fn block_history(node: &Node) -> PathBuf {
 async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
     let mut cluster = Cluster::start(&[("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
-    eventually("entries are evicted", async || (history(&cluster.rw).await.entries > 0).then_some(())).await;
+    eventually("entries are evicted", async || (cluster.rw.history_status().await.entries > 0).then_some(()))
+        .await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
-    let (rw, shard) = (direct(&cluster.rw).await, name("a"));
+    let (rw, shard) = (cluster.rw.direct().await, name("a"));
     let cold = |deadline| rw.scan(&shard, seqno(0), 10, Strong, deadline);
     let others = async {
         for number in 300..320 {
@@ -62,7 +65,7 @@ async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
 async fn h6_writes_that_outrun_eviction_wait_instead_of_failing() {
     let flags = [("memory-quota", "64KiB"), ("ring-bytes", "4MiB"), ("segment-bytes", "4MiB")];
     let cluster = Cluster::start(&flags, &[]).await;
-    let rw = direct(&cluster.rw).await;
+    let rw = cluster.rw.direct().await;
     let commit = Commit::new().append(&name("a"), vec![7; 4000]);
     for _ in 0..4 {
         // Pipelined, and several times the quota at once.
@@ -70,7 +73,7 @@ async fn h6_writes_that_outrun_eviction_wait_instead_of_failing() {
             assert!(matches!(outcome, Ok(headwater_client::Outcome::Committed { .. })), "{outcome:?}");
         }
     }
-    assert!(history(&cluster.rw).await.entries >= 384);
+    assert!(cluster.rw.history_status().await.entries >= 384);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +81,7 @@ async fn h6_a_write_keeps_waiting_if_another_thread_takes_its_room() {
     let flags = [("memory-quota", "128KiB"), ("session-threads", "8"), ("segment-bytes", "4MiB")];
     let cluster = Cluster::start(&flags, &[]).await;
     let write = async |client: u64| {
-        let (rw, shard) = (direct(&cluster.rw).await, client.to_string());
+        let (rw, shard) = (cluster.rw.direct().await, client.to_string());
         for number in 0..150 {
             if number % 2 == 0 {
                 append(&rw, &shard, number).await.unwrap();
@@ -100,7 +103,7 @@ async fn h6_a_write_keeps_waiting_if_another_thread_takes_its_room() {
 #[tokio::test(flavor = "multi_thread")]
 async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
     let cluster = Cluster::start(&TINY, &[]).await;
-    let (link, rw, mut next) = (block_history(&cluster.rw), direct(&cluster.rw).await, 0);
+    let (link, rw, mut next) = (block_history(&cluster.rw), cluster.rw.direct().await, 0);
     let error = loop {
         match append(&rw, "a", next).await {
             Ok(()) => next += 1,
@@ -109,9 +112,9 @@ async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
         assert!(next < 1000, "the quota does not hold");
     };
     assert!(error.is_memory_quota() && error.to_string().contains("cannot move to disk"), "{error}");
-    assert!(history(&cluster.rw).await.error.is_some());
+    assert!(cluster.rw.history_status().await.error.is_some());
     fs::remove_file(link).unwrap();
-    eventually("it evicts", async || history(&cluster.rw).await.error.is_none().then_some(())).await;
+    eventually("it evicts", async || cluster.rw.history_status().await.error.is_none().then_some(())).await;
     for number in next..600 {
         append(&rw, "a", number).await.unwrap();
     }
@@ -138,7 +141,7 @@ async fn h6_an_ro_that_cannot_write_history_pauses_and_catches_up() {
 async fn in_log_format_3_heads_stay_in_memory_and_can_exhaust_the_quota() {
     let cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
     fill(&cluster, 0..100).await;
-    let (rw, mut shards) = (direct(&cluster.rw).await, 0);
+    let (rw, mut shards) = (cluster.rw.direct().await, 0);
     let error = loop {
         match append(&rw, &shards.to_string(), 0).await {
             Ok(()) => shards += 1,
@@ -148,9 +151,9 @@ async fn in_log_format_3_heads_stay_in_memory_and_can_exhaust_the_quota() {
     };
     assert!(error.is_memory_quota() && shards > 150, "{error} after {shards}");
     assert_eq!(rw.head(&name("0"), Strong, PATIENCE).await.unwrap().entry.unwrap().data, data("0", 0));
-    assert_eq!(history(&cluster.rw).await.read_bytes, 0);
+    assert_eq!(cluster.rw.history_status().await.read_bytes, 0);
     committed(
-        &client(&cluster).await,
+        &cluster.unrecorded_client().await,
         (0..100).fold(Commit::new(), |commit, shard| commit.delete(&name(&shard.to_string()))),
     )
     .await;

@@ -1,9 +1,11 @@
 //! What operators see of history files, and the runbooks for their problems.
 
 use headwater_protocol::status::ProblemKind::{HistoryCorrupt, HistoryFailing};
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{NodeExt, until_cleared, until_shown};
 
 use super::*;
-use crate::degraded::{HTTP, cleared, headwater, shown};
+use crate::fixtures::history::{TINY, assert_serves, corrupt_first_file, files, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unwritable_and_corrupt_files_are_shown_until_they_are_fixed() {
@@ -11,23 +13,23 @@ async fn unwritable_and_corrupt_files_are_shown_until_they_are_fixed() {
     let dir = cluster.rw.data_dir().join(layers::DIRECTORY);
     fs::write(&dir, "not a directory").unwrap();
     fill(&cluster, 0..44).await;
-    shown(&cluster.rw, HistoryFailing).await;
+    until_shown(&cluster.rw, HistoryFailing).await;
     fs::remove_file(&dir).unwrap();
-    cleared(&cluster.rw, HistoryFailing).await;
+    until_cleared(&cluster.rw, HistoryFailing).await;
     fill(&cluster, 44..100).await;
-    let (_, text) = headwater(&cluster.rw, &["status"]).await;
+    let text = cluster.rw.cli("status").run().await.stdout;
     assert!(text.contains("history files"), "{text}");
 
     cluster.rw.kill();
     let backup = Vec::from_iter(files(&cluster.rw).into_iter().map(|file| (fs::read(&file).unwrap(), file)));
     corrupt_first_file(&cluster.rw);
     cluster.rw.start().await;
-    shown(&cluster.rw, HistoryCorrupt).await;
+    until_shown(&cluster.rw, HistoryCorrupt).await;
     cluster.rw.kill();
     for (bytes, file) in backup {
         fs::write(file, bytes).unwrap();
     }
     cluster.rw.start().await;
     assert_serves(&cluster.rw, 0..100).await;
-    assert_eq!(history(&cluster.rw).await.corrupt_files, 0);
+    assert_eq!(cluster.rw.history_status().await.corrupt_files, 0);
 }

@@ -5,10 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use headwater_client::Promotion;
 use headwater_protocol::Lsn;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::replicas::SHORT_LOG;
 use super::*;
+use crate::fixtures::history::{assert_serves, fill};
 
 /// Starts a node that must quarantine its log as `kept_in`, and checks that it keeps its files up to `fork`.
 async fn assert_reuses(node: &mut Node, kept_in: &str, fork: Lsn, seqnos: Range<u64>) {
@@ -47,8 +49,8 @@ async fn with_files() -> (Cluster, u64) {
 
 /// Writes until `node` has deleted all its present segments. It leaves no entries, so that no files are merged.
 async fn outrun_log(cluster: &Cluster, node: &Node) {
-    let (client, filler) = (client(cluster).await, name("filler"));
-    let newest = segments(node).into_iter().max().unwrap();
+    let (client, filler) = (cluster.unrecorded_client().await, name("filler"));
+    let newest = node.files("wal").into_iter().max().unwrap();
     eventually("the log is deleted", async || {
         let (head, _) = client.append(&filler, vec![0; 10_000].into()).await.unwrap();
         client.truncate(&filler, head).await.unwrap();
@@ -57,22 +59,19 @@ async fn outrun_log(cluster: &Cluster, node: &Node) {
     .await;
 }
 
-fn segments(node: &Node) -> Vec<PathBuf> {
-    let files = fs::read_dir(node.data_dir()).unwrap().map(|file| file.unwrap().path());
-    files.filter(|file| file.extension().is_some_and(|extension| extension == "wal")).collect()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn h3_a_diverged_node_keeps_its_files_from_before_the_fork() {
     let (mut cluster, end) = with_files().await;
     let fork = cluster.rw.status().await.positions.flushed.unwrap();
     cluster.ros[0].kill();
-    let writer = client(&cluster).await;
+    let writer = cluster.unrecorded_client().await;
     for _ in 0..40 {
         committed(&writer, Commit::new().append(&name("a"), Bytes::from(vec![0; 10_000]))).await;
     }
-    eventually("a file has lost writes", async || (history(&cluster.rw).await.end > fork).then_some(()))
-        .await;
+    eventually("a file has lost writes", async || {
+        (cluster.rw.history_status().await.end > fork).then_some(())
+    })
+    .await;
     cluster.rw.kill();
     cluster.ros[0].start().await;
     promote(&cluster.ros[0].client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
@@ -87,6 +86,6 @@ async fn h3_a_node_with_a_corrupt_log_keeps_its_files() {
     outrun_log(&cluster, &cluster.ros[0]).await;
     cluster.ros[0].kill();
     outrun_log(&cluster, &cluster.rw).await;
-    segments(&cluster.ros[0]).iter().for_each(|file| fs::write(file, "corrupt").unwrap());
+    cluster.ros[0].files("wal").iter().for_each(|file| fs::write(file, "corrupt").unwrap());
     assert_reuses(&mut cluster.ros[0], "damaged-1", Lsn::new(u64::MAX), 0..end).await;
 }

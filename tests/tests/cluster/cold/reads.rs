@@ -3,8 +3,12 @@
 use headwater_client::ClientError;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{ClusterExt, NodeExt, seqno, shard as name};
 
 use super::*;
+use crate::fixtures::history::{
+    SHARDS, TINY, assert_entries, assert_serves, corrupt_first_file, data, files, fill,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_times_the_quota_is_served_by_every_node_and_after_a_crash() {
@@ -19,8 +23,7 @@ async fn ten_times_the_quota_is_served_by_every_node_and_after_a_crash() {
             assert!(!report.memory.unwrap().exhausted);
         }
         cluster.ros[0].kill();
-        cluster.rw.kill();
-        cluster.rw.start().await;
+        cluster.rw.restart().await;
         cluster.ros[0].start().await;
     }
 }
@@ -32,7 +35,7 @@ async fn scans_tails_and_watches_equal_those_of_a_node_that_evicts_nothing() {
     resident.set("memory-quota", "off").start().await;
     cluster.ros.push(resident);
     fill(&cluster, 0..800).await;
-    let (cold, hot, shard) = (direct(&cluster.rw).await, direct(&cluster.ros[0]).await, name("b"));
+    let (cold, hot, shard) = (cluster.rw.direct().await, cluster.ros[0].direct().await, name("b"));
     assert_eq!(cold.truncate(&shard, seqno(33), PATIENCE).await.unwrap().removed, 33);
     for limit in [0, 1, 7, 100, 766, 767, 768, 100_000] {
         let tail = async |node: &Connection| {
@@ -54,7 +57,7 @@ async fn scans_tails_and_watches_equal_those_of_a_node_that_evicts_nothing() {
     {
         assert_eq!(watch.next_with_meta().await.unwrap().unwrap(), (entry.clone(), meta));
     }
-    assert!(history(&cluster.rw).await.read_bytes > 0 && files(&cluster.ros[0]).is_empty());
+    assert!(cluster.rw.history_status().await.read_bytes > 0 && files(&cluster.ros[0]).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +65,7 @@ async fn truncates_free_the_disk_and_sizes_become_exact() {
     let cluster = Cluster::start_of_equals(&TINY, &["tcp"]).await;
     fill(&cluster, 0..1000).await;
     for shard in SHARDS {
-        client(&cluster).await.truncate(&name(shard), seqno(801)).await.unwrap();
+        cluster.unrecorded_client().await.truncate(&name(shard), seqno(801)).await.unwrap();
     }
     let live: u64 = (801..1000).flat_map(|seqno| SHARDS.map(|shard| data(shard, seqno).len() as u64)).sum();
     for node in cluster.nodes() {
@@ -81,8 +84,9 @@ async fn h7_without_another_copy_only_reads_of_the_corrupt_entries_fail() {
     corrupt_first_file(&cluster.rw);
     cluster.rw.start().await;
     // No read is needed to find it.
-    eventually("it is found", async || (history(&cluster.rw).await.corrupt_files == 1).then_some(())).await;
-    let rw = direct(&cluster.rw).await;
+    eventually("it is found", async || (cluster.rw.history_status().await.corrupt_files == 1).then_some(()))
+        .await;
+    let rw = cluster.rw.direct().await;
     match rw.scan(&name("a"), seqno(0), 1000, Strong, PATIENCE).await {
         Err(ClientError::Refused(Error::ReplicaBehind { why, .. })) => {
             assert!(why.contains("checksum"), "{why}")
@@ -98,26 +102,26 @@ async fn h7_without_another_copy_only_reads_of_the_corrupt_entries_fail() {
     for shard in SHARDS {
         rw.truncate(&name(shard), seqno(400), PATIENCE).await.unwrap();
     }
-    eventually("it is dropped", async || (history(&cluster.rw).await.corrupt_files == 0).then_some(())).await;
+    eventually("it is dropped", async || {
+        (cluster.rw.history_status().await.corrupt_files == 0).then_some(())
+    })
+    .await;
     assert_serves(&cluster.rw, 400..800).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_replica_copies_evicted_entries() {
-    let (cluster, _) = crate::embedded::start(&TINY).await;
+    let (cluster, _) = crate::fixtures::embedded::start(&TINY).await;
     fill(&cluster, 0..400).await;
-    let replica =
-        headwater_embedded::Replica::open(crate::embedded::options(&cluster.rw), Default::default())
-            .await
-            .unwrap();
+    let replica = headwater_embedded::Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     replica.head(&name("a"), Strong).await.unwrap();
-    let copied = history(&cluster.rw).await.read_bytes;
+    let copied = cluster.rw.history_status().await.read_bytes;
     assert!(copied > 1 << 20);
     for shard in SHARDS {
         let scan = replica.scan(&name(shard), seqno(0), 1000, headwater_client::Consistency::Eventual).await;
         assert_entries(shard, &scan.unwrap().entries, 0..400);
     }
-    assert_eq!(history(&cluster.rw).await.read_bytes, copied, "the scans went to the RW");
+    assert_eq!(cluster.rw.history_status().await.read_bytes, copied, "the scans went to the RW");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,12 +131,13 @@ async fn entries_of_an_older_format_are_evicted_after_the_upgrade() {
     cluster.rw.kill();
     assert!(files(&cluster.rw).is_empty());
     cluster.rw.unset("log-format-max").start().await;
-    assert_eq!(crate::commits::support::cli(cluster.rw.address(), "upgrade-format").await.0, 0);
+    assert_eq!(cluster.rw.cli("upgrade-format").json().await.0, 0);
     fill(&cluster, 200..300).await;
-    eventually("they are evicted", async || (history(&cluster.rw).await.entries > 1000).then_some(())).await;
+    eventually("they are evicted", async || (cluster.rw.history_status().await.entries > 1000).then_some(()))
+        .await;
     cluster.crash_rw().await;
     let scan =
-        direct(&cluster.rw).await.scan_with_meta(&name("c"), seqno(0), 1000, Strong, PATIENCE).await.unwrap();
+        cluster.rw.direct().await.scan_with_meta(&name("c"), seqno(0), 1000, Strong, PATIENCE).await.unwrap();
     assert_entries("c", &scan.result.entries, 0..300);
     assert!(scan.entries().all(|(entry, meta)| meta.is_some() == (entry.seqno.get() >= 200)));
 }

@@ -2,12 +2,14 @@
 
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::{Request, Response};
-use headwater_protocol::replication::{Hello, Refusal, ToRo, ToRw, receive, send};
-use headwater_security::{Identity, Wire};
+use headwater_protocol::replication::{Refusal, ToRo, receive, send};
+use headwater_security::Identity;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::NodeExt;
 
 use super::replicas::{SHORT_LOG, new_ro, outrun_log};
 use super::*;
+use crate::fixtures::history::{TINY, assert_serves, corrupt_first_file, files, fill, open_transfer};
 
 /// Restarts a node with damaged files.
 async fn restart(node: &mut Node, damage: fn(&Node)) {
@@ -26,7 +28,8 @@ fn repairs(node: &Node) -> usize {
 
 /// Waits until the node has repaired everything, with more repairs than `before`.
 async fn repaired(node: &Node, before: usize) {
-    let is_done = async || (repairs(node) > before && history(node).await.corrupt_files == 0).then_some(());
+    let is_done =
+        async || (repairs(node) > before && node.history_status().await.corrupt_files == 0).then_some(());
     eventually("the files are repaired", is_done).await;
 }
 
@@ -87,19 +90,13 @@ async fn h5_a_repair_waits_until_the_log_reaches_the_horizon() {
     assert_serves(&ro, 0..600).await;
 }
 
-/// The connection, if the node accepts a transfer.
-pub(crate) fn open_transfer(node: &Node, identity: &Identity) -> Option<Wire> {
-    let mut wire = headwater_attach::dial(node.address(), identity).unwrap();
-    send(&mut wire, &ToRw::Hello(Hello::for_layers())).ok()?;
-    matches!(receive(&mut wire), Ok(Response::Layers { .. })).then_some(wire)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn h7_a_sender_bounds_its_transfers_and_finds_its_own_corruption() {
     let mut cluster = Cluster::start_of_equals(&TINY, &["tcp"]).await;
     // Too few files for a compaction, and new files are not scrubbed.
     fill(&cluster, 0..50).await;
-    eventually("it has a file", async || (history(&cluster.ros[0]).await.files > 0).then_some(())).await;
+    eventually("it has a file", async || (cluster.ros[0].history_status().await.files > 0).then_some(()))
+        .await;
     cluster.rw.kill();
     let (ro, identity) = (&cluster.ros[0], Identity::default());
     let transfers = Vec::from_iter(std::iter::from_fn(|| open_transfer(ro, &identity)).take(100));
@@ -113,7 +110,7 @@ async fn h7_a_sender_bounds_its_transfers_and_finds_its_own_corruption() {
     send(&mut wire, &Request::after(Lsn::ZERO)).unwrap();
     assert!(matches!(receive(&mut wire).unwrap(), Response::Layer { .. }));
     std::io::copy(&mut wire, &mut std::io::sink()).unwrap();
-    assert_eq!(history(ro).await.corrupt_files, 1);
+    assert_eq!(ro.history_status().await.corrupt_files, 1);
 }
 
 /// The history files under a directory.
@@ -131,7 +128,7 @@ async fn h7_the_archive_provides_what_no_node_has() {
     fill(&cluster, 0..200).await;
     let end = outrun_log(&cluster, &cluster.rw, 200).await;
     eventually("the files are archived", async || {
-        let range = Lsn::ZERO..history(&cluster.rw).await.end;
+        let range = Lsn::ZERO..cluster.rw.history_status().await.end;
         layers::cover(archived(dir.path()), range).1.is_empty().then_some(())
     })
     .await;

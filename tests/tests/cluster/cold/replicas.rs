@@ -5,14 +5,15 @@ use std::time::Duration;
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
 use headwater_protocol::Lsn;
-use headwater_tests::cluster::{eventually, report_skipped};
+use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, mount_small_disk, seqno, shard as name};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::Mode;
-use headwater_tests::small_disk::SmallDisk;
 use headwater_wal::checkpoint;
 use headwater_wal::layers::LayerStore;
 
 use super::*;
+use crate::fixtures::history::{SHARDS, TINY, assert_serves, corrupt_first_file, files, fill};
 
 pub(super) const SHORT_LOG: [(&str, &str); 3] =
     [TINY[0], ("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "128KiB")];
@@ -76,8 +77,7 @@ async fn h8_a_new_ro_gets_the_history_and_passes_it_on_as_the_rw() {
     diskless.kill();
 
     hand_over(&ro.client(PATIENCE).await, "new").await;
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     assert_serves(&ro, 0..end).await;
     cluster.rw.kill();
     diskless.start().await;
@@ -99,7 +99,7 @@ async fn h5_a_lagging_ro_keeps_its_own_files_even_if_it_crashes_in_the_adoption(
     }
     fill(&cluster, 200..400).await;
     for shard in SHARDS {
-        client(&cluster).await.truncate(&name(shard), seqno(7)).await.unwrap();
+        cluster.unrecorded_client().await.truncate(&name(shard), seqno(7)).await.unwrap();
     }
     let end = outrun_log(&cluster, &cluster.rw, 400).await;
 
@@ -146,7 +146,7 @@ async fn h8_a_copy_resumes_after_both_nodes_are_killed() {
     let mut cluster = Cluster::start(&SHORT_LOG, &[]).await;
     let mut end = age(&cluster).await;
     // The test needs two files, and compaction merges eight into one.
-    while !(2..=5).contains(&history(&cluster.rw).await.files) {
+    while !(2..=5).contains(&cluster.rw.history_status().await.files) {
         assert!(end < 3000, "compaction does not merge the files");
         end = outrun_log(&cluster, &cluster.rw, end).await;
     }
@@ -191,16 +191,13 @@ async fn h8_another_member_provides_what_is_corrupt_on_the_rw() {
     let mut ro = new_ro(&cluster, "new");
     ro.start().await;
     assert_complete(&ro, 0..end).await;
-    assert_eq!(history(&cluster.rw).await.corrupt_files, 1);
+    assert_eq!(cluster.rw.history_status().await.corrupt_files, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn h8_a_copy_waits_for_disk_space() {
     let cluster = Cluster::start(&SHORT_LOG, &[]).await;
-    let disk = match SmallDisk::mount(&cluster.dir.path().join("disk"), 32 << 20) {
-        Ok(disk) => disk,
-        Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
-    };
+    let Some(disk) = mount_small_disk(&cluster.dir.path().join("disk"), 32 << 20) else { return };
     let (end, ballast) = (age(&cluster).await, disk.path().join("ballast"));
     fs::write(&ballast, vec![0; 31 << 20]).unwrap();
     let mut ro = new_ro(&cluster, "new");
@@ -218,7 +215,7 @@ async fn h3_a_lossy_failover_quarantines_the_files_of_the_lost_log() {
     fill(&cluster, 0..2).await;
     cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
     cluster.ros[0].kill();
-    let writer = client(&cluster).await;
+    let writer = cluster.unrecorded_client().await;
     for _ in 0..60 {
         committed(&writer, Commit::new().append(&name("a"), Bytes::from(vec![0; 10_000]))).await;
     }

@@ -7,12 +7,13 @@ mod only_copy;
 
 use headwater_client::Consistency::Eventual;
 use headwater_protocol::Lsn;
-use headwater_tests::cluster::{eventually, report_skipped};
-use headwater_tests::small_disk::SmallDisk;
+use headwater_tests::cluster::eventually;
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, seqno, shard as name};
 
 use super::archive::{Backup, archived, name_of, size};
 use super::*;
-use crate::degraded::HTTP;
+use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, files, fill};
 
 /// Has a node offload every file. A [`fill`] of 200 seqnos makes too few to be merged.
 fn share<'a>(node: &'a mut Node, backup: &Backup) -> &'a mut Node {
@@ -21,10 +22,9 @@ fn share<'a>(node: &'a mut Node, backup: &Backup) -> &'a mut Node {
 }
 
 async fn start(backup: &Backup, configure: impl FnOnce(&mut Node) -> &mut Node) -> Cluster {
-    let dir = tempfile::tempdir().unwrap();
-    let mut rw = Node::rw(dir.path(), "rw");
-    configure(share(&mut rw, backup)).start().await;
-    Cluster { rw, ros: Vec::new(), dir }
+    let mut cluster = Cluster::stopped(&[]);
+    configure(share(&mut cluster.rw, backup)).start().await;
+    cluster
 }
 
 /// Starts an RO whose files have other boundaries than the RW's.
@@ -63,7 +63,7 @@ async fn a3_a_truncate_frees_the_archive_and_each_node_follows_once_it_has_appli
     until(&ro, "it has files", |status| status.entries > 400).await;
     offloaded(&cluster.rw).await;
     ro.kill();
-    let (before, client) = (backup.files(), client(&cluster).await);
+    let (before, client) = (backup.files(), cluster.unrecorded_client().await);
     for shard in SHARDS {
         client.truncate(&name(shard), seqno(110)).await.unwrap();
     }
@@ -75,7 +75,7 @@ async fn a3_a_truncate_frees_the_archive_and_each_node_follows_once_it_has_appli
     // H3: the compacted files lack entries that this RO still serves.
     ro.set("offload-above", "0").start().await;
     until(&ro, "it offloads", |status| status.offloaded_files > 0).await;
-    let scan = direct(&ro).await.scan(&name("a"), seqno(0), 150, Eventual, PATIENCE).await.unwrap();
+    let scan = ro.direct().await.scan(&name("a"), seqno(0), 150, Eventual, PATIENCE).await.unwrap();
     assert_entries("a", &scan.entries, 0..150);
     cluster.rw.resume();
     until(&ro, "it has moved its stubs", |_| first_is_replaced(&ro)).await;
@@ -117,10 +117,7 @@ async fn a3_small_files_are_merged_in_the_archive_and_a_stopped_ro_survives_thei
 #[tokio::test(flavor = "multi_thread")]
 async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
     let (backup, dir) = (Backup::new(), tempfile::tempdir().unwrap());
-    let disk = match SmallDisk::mount(&dir.path().join("disk"), 20 << 20) {
-        Ok(disk) => disk,
-        Err(why) => return report_skipped(format_args!("a small disk cannot be mounted here: {why}")),
-    };
+    let Some(disk) = mount_small_disk(&dir.path().join("disk"), 20 << 20) else { return };
     let mut cluster = start(&backup, |rw| {
         rw.set("data-dir", disk.path().join("rw").display()).set("log-keep-bytes", "1MiB");
         rw.set("evict-above", "1MiB")
@@ -129,7 +126,7 @@ async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
             .set("ring-bytes", "1MiB")
     })
     .await;
-    let (client, shard) = (client(&cluster).await, name("large"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("large"));
     let large = |seqno| {
         let mut bytes = vec![0; 100_000];
         fastrand::Rng::with_seed(seqno).fill(&mut bytes);
@@ -158,7 +155,7 @@ async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
     cluster.rw.set("offload-above", "off").start().await;
     assert!(until_error(&cluster.rw, "do not fit").await.offloaded_bytes > 18 << 20);
     for from in (0..240).step_by(40) {
-        let scan = direct(&cluster.rw).await.scan(&shard, seqno(from), 40, Strong, PATIENCE).await.unwrap();
+        let scan = cluster.rw.direct().await.scan(&shard, seqno(from), 40, Strong, PATIENCE).await.unwrap();
         assert!(scan.entries.iter().map(|entry| entry.data.clone()).eq((from..from + 40).map(large)));
     }
 }
@@ -176,10 +173,9 @@ async fn a4_a_new_ro_also_uses_the_files_after_its_checkpoint() {
     let end = offloaded(&cluster.rw).await.end;
     let mut ro = join(&cluster, &backup, |ro| ro.unset("evict-above")).await;
     assert_serves(&ro, 0..200).await;
-    let status = history(&ro).await;
+    let status = ro.history_status().await;
     assert!(status.end >= end && status.written_bytes == 0, "{status:?}");
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     ro.attached().await;
     assert_serves(&ro, 0..200).await;
 }

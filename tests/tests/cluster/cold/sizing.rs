@@ -1,6 +1,7 @@
 //! The manual's sizing formula holds, and is not far too high.
 
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::{NodeExt, shard as name};
 
 use super::*;
 
@@ -26,7 +27,7 @@ async fn a_node_of_the_computed_size_holds_the_shards_and_keeps_the_active_heads
     let [idle, memory, history_bytes, disk] = evaluate(["idle", "memory", "history", "disk"]);
     let cluster =
         Cluster::start(&[("memory-quota", &memory.to_string()), ("checkpoint-bytes", "1MiB")], &[]).await;
-    let (rw, mut random) = (direct(&cluster.rw).await, fastrand::Rng::with_seed(1));
+    let (rw, mut random) = (cluster.rw.direct().await, fastrand::Rng::with_seed(1));
     let names =
         Vec::from_iter((0..10_000).map(|_| name(&String::from_iter((0..20).map(|_| random.alphanumeric())))));
     let (shards, deleted) = names.split_at(8000);
@@ -45,9 +46,9 @@ async fn a_node_of_the_computed_size_holds_the_shards_and_keeps_the_active_heads
             .unwrap();
     }
     eventually("the active heads stay in memory", async || {
-        let before = history(&cluster.rw).await.read_bytes;
+        let before = cluster.rw.history_status().await.read_bytes;
         rw.heads(&shards[..200], Strong, PATIENCE).await.unwrap();
-        (history(&cluster.rw).await.read_bytes == before).then_some(())
+        (cluster.rw.history_status().await.read_bytes == before).then_some(())
     })
     .await;
     let report = cluster.rw.report().await;

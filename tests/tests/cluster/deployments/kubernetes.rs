@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::{NodeExt, until_new_rw};
 
 use super::shipped::{KUBERNETES, value};
-use crate::automatic_failover::{append, settled};
+use crate::fixtures::failover::append;
 
 const POD_MONITOR: &str = include_str!("../../../../deploy/kubernetes-monitoring/podmonitor.yaml");
 
@@ -36,10 +37,9 @@ pub(super) async fn roll_out_new_names(cluster: &mut Cluster) {
         let node = if pod == 0 { &mut cluster.rw } else { &mut cluster.ros[pod - 1] };
         let address = node.address().replace("127.0.0.1", "localhost");
         expected.insert((node.status().await.node, address.clone(), true));
-        node.terminate();
-        assert!(node.exited().await.success());
+        node.shut_down().await;
         node.set("advertise", address).start().await;
-        settled(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
+        until_new_rw(&Vec::from_iter(cluster.nodes()), Epoch::NONE).await;
     }
     for node in cluster.nodes() {
         node.until("the members have their new names", |status| {

@@ -5,11 +5,11 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use headwater_tests::cluster::{Node, free_port};
+use headwater_tests::internal::http_get;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::NoTls;
 
 use super::shipped::UNITS;
-use crate::http::get;
 
 #[test]
 fn the_units_have_no_start_limit() {
@@ -58,7 +58,7 @@ async fn every_listener_accepts_clients_once_the_node_signals_readiness() {
     let mut node = Node::rw(dir.path(), "rw");
     node.set("pg-listen", &pg).set("http-listen", &http).set_variable("NOTIFY_SOCKET", &path).start().await;
     tokio_postgres::connect(&format!("postgres://postgres@{pg}"), NoTls).await.map(drop).unwrap();
-    assert_eq!(get(&http, "/readyz", "").await, (200, "ready\n".into()));
+    assert_eq!(http_get(&http, "/readyz", "").await, (200, "ready\n".into()));
     std::net::TcpStream::connect(node.address()).unwrap();
 
     drop(manager);

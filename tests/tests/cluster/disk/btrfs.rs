@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::process::Command;
 
+use headwater_tests::internal::{cli, shard};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::*;
-use crate::degraded::headwater;
 
 /// A btrfs image on a loop device. Needs root, btrfs-progs and kernel support.
 struct Btrfs(TempDir);
@@ -46,8 +46,7 @@ impl Drop for Btrfs {
 }
 
 async fn doctor_verdict(node: &Node, dir: &Path) -> Value {
-    let (_, json) = headwater(node, &["doctor", "--json", "--data-dir", dir.to_str().unwrap()]).await;
-    let json: Value = serde_json::from_str(&json).unwrap();
+    let (_, json) = cli("doctor --data-dir").arg(dir).nodes(node.address()).json().await;
     let is_ours = |check: &&Value| check["check"].as_str().unwrap().starts_with("copy-on-write");
     json["checks"].as_array().unwrap().iter().find(is_ours).unwrap()["verdict"].clone()
 }
@@ -71,7 +70,7 @@ async fn both_roles_survive_a_full_btrfs() {
     let head = fill(&rw, Some(first)).await;
     ro.until("its disk is full", |status| status.disk_full).await;
     for node in [&cluster.rw, &ro] {
-        let seen = node.connect().await.head(&shard(), Consistency::Strong, PATIENCE).await.unwrap();
+        let seen = node.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await.unwrap();
         assert_eq!(seen.entry.unwrap().seqno, head);
     }
 

@@ -1,5 +1,6 @@
 //! The setting `direct_io`.
 
+use headwater_tests::internal::{NodeExt, shard};
 use rustix::fs::OFlags;
 
 use super::*;
@@ -47,7 +48,7 @@ async fn both_roles_follow_the_setting_and_continue_a_log_that_was_written_the_o
         ro.start().await;
     }
     let ro = ro.connect().await;
-    let scan = ro.scan(&shard(), Seqno::ZERO, 10, Consistency::Strong, PATIENCE).await.unwrap();
+    let scan = ro.scan(&shard("s"), Seqno::ZERO, 10, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(
         scan.entries.into_iter().map(|entry| entry.data).collect::<Vec<_>>(),
         [[5; 10_000].as_slice(); 6]
@@ -67,8 +68,7 @@ async fn log_after_writes(parent: &Path, direct_io: &str) -> String {
         };
         head = Some(seqno);
     }
-    rw.terminate();
-    assert!(rw.exited().await.success());
+    rw.shut_down().await;
     rw.log()
 }
 

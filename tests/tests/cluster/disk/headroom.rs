@@ -5,26 +5,26 @@ use std::time::Duration;
 use headwater_client::{Commit, RetentionPolicy};
 use headwater_protocol::Consistency::Strong;
 use headwater_protocol::Lsn;
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, files_in, mount_small_disk, seqno, shard as name, start_lsn, until_cleared,
+    until_shown,
+};
 
 use super::*;
-use crate::cold::direct;
-use crate::commits::support::{client, name, seqno};
-use crate::erase::{copies, headwater};
+use crate::fixtures::erase::copies;
 
 const DISK_BYTES: u64 = 12 << 20;
 
 fn disk(dir: &Path, name: &str) -> Option<(SmallDisk, String)> {
-    let mounted = SmallDisk::mount(&dir.join(name), DISK_BYTES as _);
-    let disk = mounted
-        .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))
-        .ok()?;
+    let disk = mount_small_disk(&dir.join(name), DISK_BYTES as _)?;
     let data_dir = disk.path().join("data").display().to_string();
     Some((disk, data_dir))
 }
 
 /// Appends incompressible entries to five shards under `prefix`, up to `bytes` in total. Returns how much was accepted.
 async fn append_until_refused(rw: &Node, prefix: &str, bytes: u64) -> u64 {
-    let (rw, mut random, mut written) = (direct(rw).await, fastrand::Rng::with_seed(bytes), 0);
+    let (rw, mut random, mut written) = (rw.direct().await, fastrand::Rng::with_seed(bytes), 0);
     // The smaller entries use up the last of the space.
     for (size, attempts) in [(3000, u32::MAX), (0, 200)] {
         for _ in 0..attempts {
@@ -77,11 +77,8 @@ async fn until_compacted(rw: &Node) {
 
 /// The paths and contents of the segments that start before `end`, oldest first.
 fn segments_before(data_dir: &str, end: Lsn) -> Vec<(PathBuf, Vec<u8>)> {
-    let limit = Path::new(data_dir).join(format!("{:020}.wal", end.get()));
-    let files = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths =
-        Vec::from_iter(files.filter(|path| path.extension() == limit.extension() && *path < limit));
-    paths.sort();
+    let mut paths = files_in(Path::new(data_dir), "wal");
+    paths.retain(|path| start_lsn(path) < end.get());
     assert!(!paths.is_empty());
     paths.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
@@ -100,7 +97,7 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
     cluster.ros.push(ro);
     append_all(&cluster.rw, "old/", 8 << 20).await;
     cluster.rw.until("it takes appends", |status| !status.disk_full).await;
-    shown(&cluster.rw, ProblemKind::DiskLow).await;
+    until_shown(&cluster.rw, ProblemKind::DiskLow).await;
 
     for round in 0..3 {
         fill_up(&cluster.rw).await;
@@ -108,7 +105,7 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
             cluster.crash_rw().await;
             append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await;
         }
-        let (client, full) = (client(&cluster).await, cluster.rw.status().await.data_bytes);
+        let (client, full) = (cluster.unrecorded_client().await, cluster.rw.status().await.data_bytes);
         match round {
             0 => _ = client.delete(&name("old/0")).await.unwrap(),
             1 => {
@@ -123,8 +120,8 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
         append_all(&cluster.rw, "new/", 600 << 10).await;
         until_compacted(&cluster.rw).await;
     }
-    let kept = async |node| {
-        direct(node).await.scan(&name("old/4"), seqno(0), 100_000, Strong, PATIENCE).await.unwrap().entries
+    let kept = async |node: &Node| {
+        node.direct().await.scan(&name("old/4"), seqno(0), 100_000, Strong, PATIENCE).await.unwrap().entries
     };
     let entries = kept(&cluster.rw).await;
     assert!(entries.len() > 500 && entries == kept(&cluster.ros[0]).await);
@@ -142,9 +139,9 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     // Each start needs a segment.
     for _ in 0..3 {
         cluster.crash_rw().await;
-        shown(&cluster.rw, ProblemKind::DiskFull).await;
+        until_shown(&cluster.rw, ProblemKind::DiskFull).await;
     }
-    let (rw, shard) = (direct(&cluster.rw).await, name("old/0"));
+    let (rw, shard) = (cluster.rw.direct().await, name("old/0"));
     let excuse = rw.commit(&Commit::new().truncate(&shard, seqno(1)).append(&shard, "more"), PATIENCE).await;
     assert_eq!(excuse, Err(ClientError::Refused(Error::DiskFull)));
     let deletion = (0..5).fold(Commit::new(), |commit, shard| commit.delete(&name(&format!("old/{shard}"))));
@@ -153,7 +150,7 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     cluster.crash_rw().await;
     let is_deleted = async || old_log.iter().all(|(path, _)| !path.exists()).then_some(());
     eventually("the log is deleted", is_deleted).await;
-    cleared(&cluster.rw, ProblemKind::DiskFull).await;
+    until_cleared(&cluster.rw, ProblemKind::DiskFull).await;
 
     // Recovery also works from the older checkpoint, through the record that the RW has added. The log is left as by a
     // crash during its deletion.
@@ -175,7 +172,7 @@ async fn w12_an_ro_receives_no_faster_than_it_frees_space() {
     let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
     fs::write(disk.path().join("ballast"), vec![0; 8 << 20]).unwrap();
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     for next in 0..400 {
         _ = client
             .commit(&Commit::new().append(&shard, vec![7; 15_000]).truncate(&shard, seqno(next)))
@@ -214,7 +211,7 @@ async fn w12_a_removal_commits_although_another_program_has_filled_the_disk() {
     fs::write(disk.path().join("ballast"), vec![0; DISK_BYTES as usize]).unwrap_err();
     append_until_refused(&cluster.rw, "s/", DISK_BYTES).await;
     for shard in 0..5 {
-        client(&cluster).await.delete(&name(&format!("s/{shard}"))).await.unwrap();
+        cluster.unrecorded_client().await.delete(&name(&format!("s/{shard}"))).await.unwrap();
     }
     drop(cluster);
 }
@@ -224,14 +221,14 @@ async fn w12_a_full_disk_can_be_erased() {
     let dir = tempfile::tempdir().unwrap();
     let Some((_disk, data_dir)) = disk(dir.path(), "rw") else { return };
     let cluster = Cluster::start(&[("data-dir", &data_dir), ("evict-above", "128KiB")], &[]).await;
-    let client = client(&cluster).await;
-    client.append(&name("secret"), crate::cold::data("secret", 0)).await.unwrap();
+    let client = cluster.unrecorded_client().await;
+    client.append(&name("secret"), crate::fixtures::history::data("secret", 0)).await.unwrap();
     append_all(&cluster.rw, "kept/", 8 << 20).await;
     fill_up(&cluster.rw).await;
     let entries = cluster.rw.status().await.entries;
     client.delete(&name("secret")).await.unwrap();
     assert_ne!(copies(data_dir.as_ref()).len(), 0);
-    headwater(&cluster.rw, &["erase"], 0).await;
+    cluster.rw.cli("erase").expect_json(0).await;
     assert_eq!((copies(data_dir.as_ref()), cluster.rw.status().await.entries), (vec![], entries - 1));
     drop(cluster);
 }

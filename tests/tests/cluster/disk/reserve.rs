@@ -4,9 +4,12 @@ use std::io::Write;
 
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::status::ProblemKind::{DiskLow, ReserveMissing};
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{ClusterExt, append_after, shard, until_cleared, until_shown};
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::*;
+use crate::fixtures::disk::small_disk;
 
 /// Takes every free block.
 fn fill_up(ballast: &Path) {
@@ -15,11 +18,7 @@ fn fill_up(ballast: &Path) {
 }
 
 async fn commit(node: &Node, expected: Option<Seqno>) -> Seqno {
-    let connection = node.connect().await;
-    match connection.compare_and_set(&shard(), expected, vec![5; 10_000].into(), PATIENCE).await {
-        Ok(Cas::Committed(seqno, _)) => seqno,
-        other => panic!("{other:?}"),
-    }
+    append_after(&node.connect().await, &shard("s"), expected, vec![5; 10_000]).await.0
 }
 
 /// A cluster with `flushed 1` whose second RO is on `disk`.
@@ -29,11 +28,7 @@ async fn cluster_with(disk: &SmallDisk) -> Cluster {
     ro.set(HTTP.0, HTTP.1).set("commit", "flushed 1").set("data-dir", disk.path().join("data").display());
     ro.start().await;
     cluster.ros.push(ro);
-    for node in cluster.nodes() {
-        let all_count =
-            |status: &NodeStatus| status.members.nodes.iter().filter(|member| member.counts).count() == 3;
-        node.until("all members count", all_count).await;
-    }
+    cluster.until_all_count().await;
     let has_log =
         |status: &NodeStatus| status.replicas.iter().all(|ro| Some(ro.persisted) >= status.positions.flushed);
     cluster.rw.until("both ROs have flushed the log", has_log).await;
@@ -46,7 +41,7 @@ async fn a_full_ro_promises_and_confirms_the_new_rws_writes() {
     let Some((disk, ballast)) = small_disk(dir.path()) else { return };
     let mut cluster = cluster_with(&disk).await;
     fill_up(&ballast);
-    shown(&cluster.ros[1], DiskLow).await;
+    until_shown(&cluster.ros[1], DiskLow).await;
     let head = commit(&cluster.rw, None).await;
     for ro in &cluster.ros {
         ro.until("it has the write", |status| status.entries == 1).await;
@@ -57,10 +52,10 @@ async fn a_full_ro_promises_and_confirms_the_new_rws_writes() {
     // No other RO can confirm this write.
     commit(&cluster.ros[0], Some(head)).await;
 
-    shown(&cluster.ros[1], ReserveMissing).await;
+    until_shown(&cluster.ros[1], ReserveMissing).await;
     fs::remove_file(&ballast).unwrap();
-    cleared(&cluster.ros[1], ReserveMissing).await;
-    cleared(&cluster.ros[1], DiskLow).await;
+    until_cleared(&cluster.ros[1], ReserveMissing).await;
+    until_cleared(&cluster.ros[1], DiskLow).await;
     drop(cluster);
 }
 

@@ -5,8 +5,10 @@ use std::cell::Cell;
 use fastrand::Rng;
 use headwater_client::ClientError;
 use headwater_protocol::limits::{HEADS_MAX, SHARD_NAME_BYTES_MAX};
+use headwater_tests::internal::shard;
 
 use super::*;
+use crate::fixtures::embedded::{counts, over, start};
 
 const NAMES: [&str; 6] = ["a", "a/1", "a/2", "a/3", "b/1", "c/1"];
 

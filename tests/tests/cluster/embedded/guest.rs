@@ -5,9 +5,11 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::{env, fs, io};
 
+use headwater_tests::internal::shard;
 use tokio::task::block_in_place;
 
 use super::*;
+use crate::fixtures::embedded::{assert_local, counts, over, start};
 
 /// The RW's address, in the process that runs only the test below.
 const RW_VARIABLE: &str = "TEST_EMBEDDED_RW";

@@ -14,9 +14,12 @@ use headwater_protocol::replication::{Attach, ReplicationPosition, ToRo, ToRw, T
 use headwater_protocol::{Error, LastRecord};
 use headwater_rdma::{Access, Export, LinkError, Region, shm};
 use headwater_security::Wire;
+use headwater_tests::internal::flags::LARGE_ENTRIES;
+use headwater_tests::internal::{NodeExt, cli, shard};
 
 use super::*;
-use crate::read_leases::grants;
+use crate::fixtures::embedded::{assert_local, over, peer, start};
+use crate::fixtures::read_leases::grants;
 
 fn attach(peer: &Peer, transport: Choice) -> Attached {
     open_link(peer, ReplicationPosition::default(), transport, None).unwrap().value
@@ -132,10 +135,7 @@ async fn m2_a_switchover_ends_a_stalled_handshake() {
     let (ref mut wire, ToRo::Welcome(_)) = hello(&peer(&cluster.rw).await) else {
         panic!("expected a welcome")
     };
-    let mut command = std::process::Command::new(headwater_tests::cluster::program("headwater"));
-    let output =
-        command.args(["--nodes", cluster.rw.address(), "switchover", "--to", "ro0"]).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    cli("switchover --to ro0").nodes(cluster.rw.address()).run_blocking().expect_code(0);
     assert_eq!(receive::<ToRo>(wire).unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
 }
 
@@ -157,7 +157,7 @@ async fn a_replicas_ring_buffer_stays_out_of_the_rws_resident_set() {
 async fn concurrent_handshakes_get_half_of_the_memory_for_clients() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = Node::rw(dir.path(), "rw");
-    crate::memory::limit(&mut rw, "rw-node", 'd', 256);
+    rw.limit_memory("rw-node", 'd', 256);
     rw.set("session-threads", 1).start().await;
     let (peer, budget) = (peer(&rw).await, rw.report().await.memory.unwrap().client_budget_bytes);
     let handshakes = Vec::from_iter((0..=budget >> 21).map(|_| hello(&peer)));
@@ -168,5 +168,5 @@ async fn concurrent_handshakes_get_half_of_the_memory_for_clients() {
         "{last:?}"
     );
     drop(handshakes);
-    until_local(&open(&rw, over(Choice::Tcp)).await, &connect(options(&rw)).await).await;
+    until_local(&open(&rw, over(Choice::Tcp)).await, &rw.unrecorded_client().await).await;
 }

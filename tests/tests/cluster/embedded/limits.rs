@@ -1,6 +1,9 @@
 //! `memory_bytes_max`, the RW's limits, and the deadline of `open`.
 
+use headwater_tests::internal::{NodeExt, shard};
+
 use super::*;
+use crate::fixtures::embedded::{assert_local, counts, over, peer, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_beyond_the_memory_limit_is_read_from_a_node_until_it_is_truncated() {
@@ -11,7 +14,7 @@ async fn data_beyond_the_memory_limit_is_read_from_a_node_until_it_is_truncated(
     until(&replica, "it is too small", |status| status.problem == Some(error.to_string())).await;
     assert_eq!(replica.head(&shard("s"), Eventual).await.unwrap().entry.unwrap().seqno, head);
     assert_eq!((counts(replica.status()), replica.status().memory_bytes), ((0, 1), 0));
-    assert_eq!(Replica::open(options(&cluster.rw), small.clone()).await.err(), Some(error));
+    assert_eq!(Replica::open(cluster.rw.options(), small.clone()).await.err(), Some(error));
 
     small.newest = Some(2);
     let partial = open(&cluster.rw, small).await;
@@ -23,7 +26,7 @@ async fn data_beyond_the_memory_limit_is_read_from_a_node_until_it_is_truncated(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rw_serves_at_most_embedded_max() {
     let (cluster, _) = start(&[("embedded-max", "0")]).await;
-    let error = Replica::open(options(&cluster.rw), over(Choice::Auto)).await.err().unwrap();
+    let error = Replica::open(cluster.rw.options(), over(Choice::Auto)).await.err().unwrap();
     assert!(matches!(&error, OpenError::Refused(why) if why.contains("embedded_max")), "{error}");
 
     let (cluster, writer) = start(&[("embedded-max", "1")]).await;
@@ -39,11 +42,11 @@ async fn the_rw_serves_at_most_embedded_max() {
 #[tokio::test(flavor = "multi_thread")]
 async fn open_fails_if_the_rw_commits_but_grants_no_lease() {
     let mut cluster = Cluster::start(&[("commit", "received 1")], &["tcp"]).await;
-    let writer = connect(options(&cluster.rw)).await.with_commit(headwater_client::CommitMode::Local);
+    let writer = cluster.rw.unrecorded_client().await.with_commit(headwater_client::CommitMode::Local);
     cluster.ros[0].kill();
     let is_expired = |rw: &NodeReport| rw.health.as_ref().unwrap().quorum_lease_expired;
     cluster.rw.until_report("its quorum lease expires", is_expired).await;
-    let hasty = Options { deadline: Duration::from_secs(1), ..options(&cluster.rw) };
+    let hasty = Options { deadline: Duration::from_secs(1), ..cluster.rw.options() };
     let opened = tokio::spawn(Replica::open(hasty, over(Choice::Shm)));
     eventually("open returns", async || {
         writer.append(&shard("s"), "new".into()).await.unwrap();
@@ -80,9 +83,9 @@ async fn an_invalid_option_is_named() {
 async fn an_rw_with_an_address_space_limit_offers_no_shm() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = Node::rw(dir.path(), "rw");
-    crate::memory::limit(&mut rw, "rw-node", 'v', 64 << 10);
+    rw.limit_memory("rw-node", 'v', 64 << 10);
     rw.set("rdma", "off").start().await;
     let replica = open(&rw, over(Choice::Auto)).await;
     until(&replica, "it is attached over tcp", |status| status.transport == "tcp").await;
-    until_local(&replica, &connect(options(&rw)).await).await;
+    until_local(&replica, &rw.unrecorded_client().await).await;
 }

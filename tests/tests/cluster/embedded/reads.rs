@@ -1,10 +1,11 @@
 //! Transports, the blocking API, sessions, watches and read leases.
 
-use headwater_client::{PrefixCursor, PrefixEvent};
+use headwater_tests::internal::{NodeExt, shard};
 use tokio::task::block_in_place;
 
 use super::*;
-use crate::read_leases::grants;
+use crate::fixtures::embedded::{assert_local, assert_local_from_threads, counts, over, start};
+use crate::fixtures::read_leases::grants;
 
 #[tokio::test]
 async fn strong_reads_are_local_on_each_transport() {
@@ -25,37 +26,11 @@ async fn strong_reads_are_local_on_each_transport() {
     }
 }
 
-/// Asserts that threads sharing a blocking replica read locally what their sessions have written or watched.
-pub(crate) fn assert_local_from_threads(options: Options, replica: ReplicaOptions) {
-    let replica = blocking::Replica::open(options, replica).unwrap();
-    let run = |name: &str| {
-        let (name, writer, watcher) = (shard(name), replica.session(), replica.session());
-        let mut watch = watcher.watch(&name, Seqno::ZERO).unwrap();
-        for round in 0..40 {
-            let (seqno, lsn) = writer.append(&name, "new".into()).unwrap();
-            assert_eq!(watch.next().unwrap().unwrap().seqno, seqno);
-            let new = &replica.session();
-            let reads =
-                [(new, Strong), (new, AtLeast(lsn)), (&watcher, Eventual), (&writer, Bounded(PATIENCE))];
-            let (session, level) = reads[round % reads.len()];
-            assert_eq!(session.head(&name, level).unwrap().entry.unwrap().seqno, seqno, "{level:?}");
-            assert!(session.position() >= lsn);
-        }
-    };
-    std::thread::scope(|threads| {
-        drop(["t/0", "t/1", "t/2", "t/3"].map(|name| threads.spawn(move || run(name))))
-    });
-    assert_eq!(counts(replica.status()), (160, 0));
-    let mut events = replica.watch_prefix(PrefixCursor::new("t/")).unwrap();
-    drop(replica);
-    assert!(events.any(|event| matches!(event.unwrap(), PrefixEvent::Entry { .. })));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn threads_share_a_blocking_replica() {
     for transport in [Choice::Tcp, Choice::Shm] {
         let (cluster, _) = start(&[]).await;
-        block_in_place(|| assert_local_from_threads(options(&cluster.rw), over(transport)));
+        block_in_place(|| assert_local_from_threads(cluster.rw.options(), over(transport)));
     }
 }
 

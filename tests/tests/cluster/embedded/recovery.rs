@@ -3,10 +3,13 @@
 use futures_util::future::join_all;
 use headwater_client::Promotion;
 use headwater_protocol::status::Role;
+use headwater_tests::internal::flags::LARGE_ENTRIES;
+use headwater_tests::internal::{NodeExt, append_numbered, shard};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
+use crate::fixtures::embedded::{counts, over};
 
 async fn open_both(rw: &Node) -> [Replica; 2] {
     [open(rw, over(Choice::Shm)).await, open(rw, over(Choice::Tcp)).await]
@@ -14,7 +17,7 @@ async fn open_both(rw: &Node) -> [Replica; 2] {
 
 /// Writes to the shard `name` on `rw`, and waits until the replicas serve that.
 async fn assert_follow(replicas: &[Replica], rw: &Node, name: &str) {
-    let writer = connect(options(rw)).await;
+    let writer = rw.unrecorded_client().await;
     writer.append(&shard(name), "new".into()).await.unwrap();
     for replica in replicas {
         until_local(replica, &writer).await;
@@ -73,12 +76,12 @@ async fn it_follows_a_node_that_joined_after_it_attached() {
 async fn it_copies_again_after_its_segments_were_deleted() {
     let flags = [("checkpoint-bytes", "300KiB"), ("log-keep-bytes", "128KiB")];
     let (cluster, proxy) = Cluster::start_behind_proxy(&flags).await;
-    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
     let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
     proxy.set(Mode::Cut);
     let files = cluster.rw.data_dir().read_dir().unwrap().map(|file| file.unwrap().path());
     let first = files.filter(|path| path.extension() == Some("wal".as_ref())).min().unwrap();
-    let writer = connect(options(&cluster.rw)).await;
+    let writer = cluster.rw.unrecorded_client().await;
     eventually("the first segment is deleted", async || {
         writer.truncate(&shard("s"), fill(&writer).await).await.unwrap();
         (!first.exists()).then_some(())
@@ -93,14 +96,14 @@ async fn it_copies_again_after_its_segments_were_deleted() {
 async fn m3_no_read_is_stale_behind_a_frozen_link() {
     for read_lease in [false, true] {
         let (cluster, proxy) = Cluster::start_behind_proxy(&[("embedded-read-leases", "on")]).await;
-        let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
-        let (mut keep, writer) = (over(Choice::Tcp), connect(options(&cluster.rw)).await);
+        let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
+        let (mut keep, writer) = (over(Choice::Tcp), cluster.rw.unrecorded_client().await);
         keep.read_lease = read_lease;
         let replica = Replica::open(proxied, keep).await.unwrap();
         until(&replica, "it is ready", |status| !read_lease || status.read_lease == ReadLeaseState::Held)
             .await;
         proxy.set(Mode::Held);
-        let lsn = crate::read_leases::append(&cluster.rw, "s", 0).await;
+        let lsn = append_numbered(&cluster.rw, "s", 0).await;
         let read = async |level, seen| {
             let session = replica.session();
             session.client().unwrap().observe(seen);
@@ -138,7 +141,7 @@ async fn m4_a_copy_with_lost_writes_is_discarded_before_it_is_consistent() {
     cluster.ros[0].kill();
 
     proxy.set(Mode::HeldAfter(256 << 10));
-    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
     let opening = tokio::spawn(Replica::open(proxied, over(Choice::Tcp)));
     cluster.rw.logged("sending a copy of the state").await;
     let lose = async |shard| {
@@ -155,7 +158,7 @@ async fn m4_a_copy_with_lost_writes_is_discarded_before_it_is_consistent() {
     cluster.ros[0].start().await;
     promote(&cluster.client().await, &Promotion { force: true, ..Promotion::default() }).await;
     // Past the copy's consistency point.
-    fill(&connect(options(&cluster.ros[0])).await).await;
+    fill(&cluster.ros[0].unrecorded_client().await).await;
     assert_follow(&[opening.await.unwrap().unwrap()], &cluster.ros[0], "promoted").await;
 }
 
@@ -171,7 +174,7 @@ async fn it_leaves_a_superseded_rw_that_still_renews_its_lease() {
     to_ro.set(Mode::CutOf(cluster.rw.pid()));
     promote(&ro.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
 
-    let writer = connect(options(&ro)).await;
+    let writer = ro.unrecorded_client().await;
     writer.append(&shard("s"), "promoted".into()).await.unwrap();
     until(&replica, "it follows the new RW", |status| status.rw == to_ro.address()).await;
     until_local(&replica, &writer).await;

@@ -5,14 +5,16 @@ use std::task::{Context, Waker};
 
 use headwater_protocol::Served;
 use headwater_protocol::response::Reflects;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
+use crate::fixtures::embedded::over;
 
 /// An RW behind a proxy, whose shards `idle` and `busy` have two pages each.
 async fn start_with_shards() -> (Cluster, Proxy, Client) {
     let (cluster, proxy) = Cluster::start_behind_proxy(&[("lease", "30s"), ("page-entries", "4")]).await;
-    let writer = connect(options(&cluster.rw)).await;
+    let writer = cluster.rw.unrecorded_client().await;
     for name in ["idle", "busy"].repeat(6) {
         writer.append(&shard(name), "old".into()).await.unwrap();
     }
@@ -21,7 +23,7 @@ async fn start_with_shards() -> (Cluster, Proxy, Client) {
 
 /// A replica behind the proxy, and the index of the connection that carries its log.
 async fn open_behind(cluster: &Cluster, proxy: &Proxy) -> (Replica, usize) {
-    let proxied = Options { nodes: vec![proxy.address().into()], ..options(&cluster.rw) };
+    let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
     let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
     // A link's first connection carries the log, and its second the timestamps.
     (replica, proxy.accepted() - 2)
@@ -62,7 +64,7 @@ async fn a_lagging_ro_reflects_the_sessions_position() {
     let (mut cluster, proxy, writer) = start_with_shards().await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
     let log = proxy.accepted() - 2;
-    let client = connect(options(&cluster.ros[0])).await;
+    let client = cluster.ros[0].unrecorded_client().await;
     assert_monotonic!(proxy, log, writer, client, client);
 }
 

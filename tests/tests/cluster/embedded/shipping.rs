@@ -6,15 +6,17 @@ use headwater_attach::open_link;
 use headwater_client::CommitMode;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::ReplicationPosition;
+use headwater_tests::internal::threads::Trace;
+use headwater_tests::internal::{NodeExt, shard, threads};
 
 use super::*;
-use crate::threads::{self, Trace};
+use crate::fixtures::embedded::{assert_local, over, peer, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn m2_a_record_is_shipped_before_it_commits() {
     for replicas in [1, 4] {
         let cluster = Cluster::start(&[("lease", "60s")], &["tcp"]).await;
-        let (mut peer, writer) = (peer(&cluster.rw).await, connect(options(&cluster.rw)).await);
+        let (mut peer, writer) = (peer(&cluster.rw).await, cluster.rw.unrecorded_client().await);
         let writer = writer.with_commit("received 1".parse::<CommitMode>().unwrap());
         let (_, committed) = writer.append(&shard("s"), "first".into()).await.unwrap();
         let links = Vec::from_iter((0..replicas).map(|_| {
@@ -42,7 +44,7 @@ async fn m2_a_record_is_shipped_before_it_commits() {
 async fn m2_no_read_waits_for_a_round_of_wake_ups() {
     let (cluster, writer) = start(&[("lease", "60s")]).await;
     // A read goes to a node after half of this, which is less than a heartbeat.
-    let hasty = Options { deadline: Duration::from_secs(20), ..options(&cluster.rw) };
+    let hasty = Options { deadline: Duration::from_secs(20), ..cluster.rw.options() };
     let mut replicas = Vec::new();
     for transport in [Choice::Shm, Choice::Tcp, Choice::Shm] {
         replicas.push(Replica::open(hasty.clone(), over(transport)).await.unwrap());

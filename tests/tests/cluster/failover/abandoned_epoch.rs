@@ -4,10 +4,11 @@ use headwater_client::{Options, Promotion};
 use headwater_protocol::ShardName;
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
+use headwater_tests::internal::{ClusterExt, shard};
 use headwater_tests::promotion::promote;
 
 use super::gate::{Admits, Gate};
-use super::{append, append_everywhere, assert_entries, shard};
+use super::{append, append_everywhere, assert_entries};
 
 /// The nodes `a`, `b` and `c`, each behind a gate.
 async fn start() -> (Cluster, Vec<Gate>) {
@@ -15,18 +16,18 @@ async fn start() -> (Cluster, Vec<Gate>) {
     let mut cluster = Cluster { rw: Node::rw(dir.path(), "a"), ros: Vec::new(), dir };
     let mut gates = vec![Gate::start(cluster.rw.address()).await];
     for name in ["b", "c"] {
-        let ro = cluster.ro(name, &gates[0].address, "tcp");
+        let ro = cluster.ro(name, gates[0].address(), "tcp");
         gates.push(Gate::start(ro.address()).await);
         cluster.ros.push(ro);
     }
-    for (node, gate) in [&mut cluster.rw].into_iter().chain(&mut cluster.ros).zip(&gates) {
-        node.set("advertise", &gate.address).set("commit", "flushed 1").set("transport", "tcp").start().await;
+    for (node, gate) in cluster.nodes_mut().zip(&gates) {
+        node.set("advertise", gate.address())
+            .set("commit", "flushed 1")
+            .set("transport", "tcp")
+            .start()
+            .await;
     }
-    for node in cluster.nodes() {
-        let all_count =
-            |status: &NodeStatus| status.members.nodes.iter().filter(|member| member.counts).count() == 3;
-        node.until("all members count", all_count).await;
-    }
+    cluster.until_all_count().await;
     append_everywhere(&cluster).await;
     (cluster, gates)
 }
@@ -47,7 +48,7 @@ async fn promote_expecting(cluster: &Cluster, name: &str) -> headwater_protocol:
 async fn fork() -> (Cluster, Vec<Gate>) {
     let (mut cluster, gates) = start().await;
     cluster.ros[1].kill();
-    cluster.rw.client(PATIENCE).await.append(&shard(), "acknowledged".into()).await.unwrap();
+    cluster.rw.client(PATIENCE).await.append(&shard("s"), "acknowledged".into()).await.unwrap();
     cluster.ros[0].kill();
     let before = cluster.rw.status().await.positions.appended;
     let nodes = vec![cluster.rw.address().to_owned()];
@@ -100,7 +101,7 @@ async fn f12_an_ro_that_is_promoted_during_an_attach_serves_with_its_own_history
     cluster.ros[0].start().await;
     cluster.rw.logged("the RO must drop unapplied records").await;
     // The gate rejects the second handshake, so `b` has processed the first.
-    let failure = format!("{}: ", gates[0].address);
+    let failure = format!("{}: ", gates[0].address());
     let has_retried = |b: &NodeStatus| b.upstream.as_ref().is_some_and(|rw| rw.why.starts_with(&failure));
     cluster.ros[0].until("it has tried again", has_retried).await;
     assert_b_takes_over(cluster, &gates).await;

@@ -10,10 +10,10 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_tests::cluster::{eventually, free_port};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{ClusterExt, NodeExt, cli};
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::*;
-use crate::archive::support::headwater;
 
 const FLUSHED: (&str, &str) = ("commit", "flushed 1");
 
@@ -47,14 +47,6 @@ fn copy_cluster(original: &Cluster, copy_dir: CopyDir) -> Cluster {
     Cluster { rw: nodes.remove(0), ros: nodes, dir }
 }
 
-fn nodes_mut(cluster: &mut Cluster) -> impl Iterator<Item = &mut Node> {
-    [&mut cluster.rw].into_iter().chain(&mut cluster.ros)
-}
-
-fn set_all(cluster: &mut Cluster, flag: &'static str, value: &str) {
-    nodes_mut(cluster).for_each(|node| _ = node.set(flag, value));
-}
-
 fn voter_addresses(cluster: &Cluster) -> String {
     Vec::from_iter(cluster.nodes().take(3).map(Node::address)).join(",")
 }
@@ -82,7 +74,7 @@ struct Tripwires(Vec<TcpListener>);
 
 impl Tripwires {
     fn replace(cluster: &mut Cluster) -> Tripwires {
-        nodes_mut(cluster).for_each(|node| node.kill());
+        cluster.nodes_mut().for_each(|node| node.kill());
         Tripwires(cluster.nodes().map(|node| TcpListener::bind(node.address()).unwrap()).collect())
     }
 
@@ -97,7 +89,7 @@ impl Tripwires {
 
 /// Writes through each node, switches over, and restarts all nodes.
 async fn use_drill(drill: &mut Cluster) {
-    nodes_mut(drill).for_each(Node::spawn);
+    drill.nodes_mut().for_each(Node::spawn);
     let rw = serving(drill).await;
     for node in drill.nodes() {
         append(node).await;
@@ -105,8 +97,8 @@ async fn use_drill(drill: &mut Cluster) {
     let other = drill.nodes().find(|node| node.name() != rw.name).unwrap();
     let next = hand_over(&other.client(PATIENCE).await, other.name()).await;
     drill.settled(next.epoch).await;
-    nodes_mut(drill).for_each(|node| node.kill());
-    nodes_mut(drill).for_each(Node::spawn);
+    drill.nodes_mut().for_each(|node| node.kill());
+    drill.nodes_mut().for_each(Node::spawn);
     serving(drill).await;
     assert_entries(drill, 25).await;
 }
@@ -122,8 +114,8 @@ async fn f24_a_drill_with_its_own_etcd_leaves_the_running_original_alone() {
 
     let drill_etcd = Etcd::start().await;
     let peers = voter_addresses(&drill);
-    set_all(&mut drill, "peers", &peers);
-    set_all(&mut drill, "etcd", drill_etcd.endpoint());
+    drill.set_all(&[("peers", &peers)]);
+    drill.set_all(&[("etcd", drill_etcd.endpoint())]);
     use_drill(&mut drill).await;
 
     let after = original.rw.status().await;
@@ -133,8 +125,7 @@ async fn f24_a_drill_with_its_own_etcd_leaves_the_running_original_alone() {
     original.rw.kill();
     // The recorded history has the drill's writes, so this one must stay outside it.
     let (exit, written) =
-        headwater(&[], &["--nodes", original.ros[0].address(), "--deadline", "60s", "append", "s", "x"])
-            .await;
+        cli(&["--nodes", original.ros[0].address(), "--deadline", "60s", "append", "s", "x"]).json().await;
     assert_eq!((exit, &written["seqno"]), (0, &5.into()), "{written}");
 }
 
@@ -148,17 +139,17 @@ async fn f24_a_drill_that_keeps_the_originals_etcd_stays_out_of_it_and_says_so()
     let before = serving(&original).await;
 
     let peers = voter_addresses(&drill);
-    set_all(&mut drill, "peers", &peers);
-    set_all(&mut drill, "etcd", etcd.endpoint());
-    nodes_mut(&mut drill).for_each(Node::spawn);
+    drill.set_all(&[("peers", &peers)]);
+    drill.set_all(&[("etcd", etcd.endpoint())]);
+    drill.nodes_mut().for_each(Node::spawn);
     for node in drill.nodes() {
         node.logged("the original of this copy uses the same etcd").await;
         assert!(node.status().await.upstream.is_none_or(|link| !link.connected));
     }
-    let (_, status) = headwater(&[], &["--nodes", &peers, "status"]).await;
+    let (_, status) = cli(&["--nodes", &peers, "status"]).json().await;
     assert!(status["problems"].to_string().contains("give it another `etcd`"), "{status}");
     // An operator's promotion would otherwise preempt the original's RW.
-    headwater(&[], &["--nodes", &peers, "--deadline", "5s", "promote"]).await;
+    cli(&["--nodes", &peers, "--deadline", "5s", "promote"]).json().await;
     for node in drill.nodes() {
         node.until("it is an RO", |status| status.role == Role::Ro).await;
     }
@@ -167,9 +158,9 @@ async fn f24_a_drill_that_keeps_the_originals_etcd_stays_out_of_it_and_says_so()
     assert_eq!(after.members, before.members);
     assert_eq!(after.replicas.len(), 3);
 
-    nodes_mut(&mut original).for_each(|node| node.kill());
-    nodes_mut(&mut drill).for_each(|node| node.kill());
-    nodes_mut(&mut drill).for_each(Node::spawn);
+    original.nodes_mut().for_each(|node| node.kill());
+    drill.nodes_mut().for_each(|node| node.kill());
+    drill.nodes_mut().for_each(Node::spawn);
     serving(&drill).await;
     assert_entries(&drill, 5).await;
 }
@@ -179,7 +170,7 @@ async fn drill_with_peers(copy_dir: CopyDir) {
     let tripwires = Tripwires::replace(&mut original);
     let mut drill = copy_cluster(&original, copy_dir);
     let peers = voter_addresses(&drill);
-    set_all(&mut drill, "peers", &peers);
+    drill.set_all(&[("peers", &peers)]);
     // Without an RW, a node has only its stored list to report.
     drill.ros[0].start().await;
     let client = drill.ros[0].client(PATIENCE).await;
@@ -216,8 +207,7 @@ async fn f24_a_forced_promotion_of_a_lone_copy_never_reaches_the_original() {
     promote(&client, &Promotion { force: true, ..Promotion::default() }).await;
     append(lone).await;
     // The directory no longer looks like a copy, and its list has this node's new address.
-    lone.kill();
-    lone.start().await;
+    lone.restart().await;
     append(lone).await;
     tripwires.assert_untouched();
 }
@@ -285,18 +275,14 @@ async fn move_with_new_names(flags: &[(&'static str, &str)], ros: usize) {
     let mut original = Cluster::start_of_equals(flags, &vec!["tcp"; ros]).await;
     serving(&original).await;
     append_everywhere(&original).await;
-    for node in nodes_mut(&mut original).collect::<Vec<_>>().into_iter().rev() {
-        node.terminate();
-        assert!(node.exited().await.success());
+    for node in original.nodes_mut().collect::<Vec<_>>().into_iter().rev() {
+        node.shut_down().await;
     }
     let mut moved = copy_cluster(&original, copy_all);
-    let peers = Vec::from_iter(moved.nodes().map(Node::address)).join(",");
-    for node in nodes_mut(&mut moved) {
+    let peers = moved.addresses();
+    for node in moved.nodes_mut() {
         let name = format!("{}-new", node.name());
-        for (flag, value) in flags {
-            node.set(flag, value);
-        }
-        node.set("name", name).set("peers", &peers).spawn();
+        node.set_flags(flags).set("name", name).set("peers", &peers).spawn();
     }
     let rw = serving(&moved).await;
     assert_eq!(rw.members.nodes.len(), ros + 1);

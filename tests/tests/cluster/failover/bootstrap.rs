@@ -5,6 +5,7 @@ use std::fs;
 use headwater_client::Promotion;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::Node;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::{assert_entries, start};
@@ -34,8 +35,7 @@ async fn f1_an_empty_node_waits_for_peers_that_are_down() {
     fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
     cluster.rw.set("peers", peers).spawn();
     cluster.rw.logged("waiting for a peer").await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     cluster.rw.spawn();
     for ro in &mut cluster.ros {
         ro.start().await;

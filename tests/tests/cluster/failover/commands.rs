@@ -1,20 +1,19 @@
 //! Concurrent, interrupted and ambiguous promotion commands (F4, F5, F7).
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
 
 use futures_util::future::join_all;
 use headwater_client::{Promotion, PromotionError};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeReport, Role};
-use headwater_tests::cluster::{Cluster, PATIENCE, program};
+use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{NodeExt, cli, shard};
 use headwater_tests::promotion::{assert_not_promoted, hand_over};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 
-use super::{append, append_everywhere, assert_entries, shard, start};
+use super::{append, append_everywhere, assert_entries, start};
 
 fn switchover(to: &str) -> Promotion {
     Promotion { to: Some(to.into()), in_order: true, ..Promotion::default() }
@@ -63,8 +62,7 @@ async fn f5_a_second_promotion_fails_during_the_longest_lease() {
     cluster.ros[0].connect().await.order(&Order::Pledge(later), PATIENCE).await.unwrap_err();
     assert_eq!(cluster.ros[0].status().await.pledged, later.epoch);
     // A candidate that shuts down has not waited long enough to start its epoch.
-    cluster.ros[0].terminate();
-    assert!(cluster.ros[0].exited().await.success());
+    cluster.ros[0].shut_down().await;
     cluster.ros[0].start().await;
     assert_eq!(cluster.ros[0].status().await.epoch, Epoch::new(1));
 }
@@ -81,7 +79,7 @@ async fn f5_one_of_several_simultaneous_commands_wins() {
         let results = join_all(clients.iter().map(|client| client.promote(&promotion))).await;
         let losers = results.iter().filter(|result| result.as_ref().is_err_and(lost_the_race));
         assert_eq!((results.iter().flatten().count(), losers.count()), (1, 3), "{results:?}");
-        assert_eq!(clients[0].append(&shard(), "next".into()).await.unwrap().0.get(), 5);
+        assert_eq!(clients[0].append(&shard("s"), "next".into()).await.unwrap().0.get(), 5);
     }
 }
 
@@ -157,10 +155,9 @@ async fn promote_warns_if_the_new_rw_has_too_few_ros_to_commit() {
         let mut cluster = Cluster::start_of_equals(&[("commit", commit)], &vec!["shm"; ros]).await;
         append_everywhere(&cluster).await;
         cluster.rw.kill();
-        let args = ["promote", "--nodes", cluster.ros[0].address()];
-        let output = Command::new(program("headwater")).args(args).output().unwrap();
-        let warns = String::from_utf8_lossy(&output.stderr).contains("writes are still blocked");
-        assert_eq!((output.status.code(), warns), (Some(0), is_blocked), "{commit}, {ros} ROs: {output:?}");
+        let output = cli("promote").nodes(cluster.ros[0].address()).run().await;
+        let warns = output.stderr.contains("writes are still blocked");
+        assert_eq!((output.code, warns), (0, is_blocked), "{commit}, {ros} ROs: {output:?}");
     }
 }
 
@@ -179,20 +176,15 @@ async fn switchover_waits_for_the_ros_to_attach_and_names_those_that_do_not() {
             cluster.ros[1].kill();
         }
 
-        let mut command = Command::new(program("headwater"));
-        command.args(["switchover", "--to", "next", "--nodes", cluster.rw.address()]);
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let outcome = BufReader::new(child.stdout.as_mut().unwrap()).lines().next();
+        let mut command = cli("switchover --to next").nodes(cluster.rw.address()).spawn();
+        let outcome = command.line();
         if heals {
             proxy.set(Mode::Open);
         }
-        let output = child.wait_with_output().unwrap();
-        assert!(
-            output.status.success() && outcome.unwrap().unwrap().contains("nothing is lost"),
-            "{output:?}"
-        );
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let named = stderr
+        let output = command.finish().expect_code(0);
+        assert!(outcome.unwrap().contains("nothing is lost"), "{output:?}");
+        let named = output
+            .stderr
             .split_once("not attached to the new RW yet: ")
             .and_then(|(_, rest)| rest.split('.').next());
         let is_attached = cluster.ros[0].status().await.upstream.unwrap().connected;

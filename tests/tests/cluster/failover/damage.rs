@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-
-use super::shard;
+use headwater_tests::internal::{shard, until_new_rw};
 
 const BLOCK_BYTES: u64 = 4096;
 
@@ -31,7 +30,7 @@ fn data(seqno: u64, bytes: usize) -> Vec<u8> {
 pub(super) async fn write(rw: &Node, seqnos: Range<u64>, bytes: usize) {
     let client = rw.client(PATIENCE).await;
     for seqno in seqnos {
-        client.append(&shard(), data(seqno, bytes).into()).await.unwrap();
+        client.append(&shard("s"), data(seqno, bytes).into()).await.unwrap();
     }
     rw.until("the attached ROs have the log", |rw| {
         rw.replicas.iter().all(|ro| Some(ro.applied.min(ro.persisted)) >= rw.positions.appended)
@@ -91,11 +90,11 @@ pub(super) fn is_quarantined(node: &Node) -> bool {
 
 /// The cluster has an RW after `epoch`, every node has the first `count` entries, and writes work.
 pub(super) async fn assert_recovers(cluster: &Cluster, epoch: Epoch, count: u64, bytes: usize) {
-    crate::automatic_failover::settled(&cluster.nodes().collect::<Vec<_>>(), epoch).await;
+    until_new_rw(&cluster.nodes().collect::<Vec<_>>(), epoch).await;
     for node in cluster.nodes() {
         let (client, mut found) = (node.client(PATIENCE).await, Vec::new());
         while let entries @ [_, ..] = &client
-            .scan(&shard(), Seqno::new(found.len() as u64).unwrap(), 1000, Consistency::Strong)
+            .scan(&shard("s"), Seqno::new(found.len() as u64).unwrap(), 1000, Consistency::Strong)
             .await
             .unwrap()
             .entries[..]

@@ -6,6 +6,7 @@ use headwater_client::{Promotion, PromotionError};
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::internal::NodeExt;
 use headwater_tests::promotion::{assert_not_promoted, promote};
 
 use super::{append, append_everywhere, assert_entries, start};
@@ -57,8 +58,7 @@ async fn f2_a_rolled_back_rw_starts_as_an_ro_and_does_not_vote() {
     assert_not_promoted(&cluster.client().await, &Promotion::default(), lacks_quorum).await;
     // The node stays an RO after a restart, even with the RO that exposed the rollback down.
     cluster.ros[0].kill();
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     assert_eq!(cluster.rw.status().await.role, Role::Ro);
     for ro in &mut cluster.ros {
         ro.start().await;

@@ -12,6 +12,7 @@ use headwater_protocol::status::{ProblemKind, Role, cluster_problems};
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{NodeExt, shard, until_new_rw};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 use tokio::time::sleep;
 
@@ -70,10 +71,6 @@ fn restore_segment(node: &Node) {
     fs::copy(backup(node).join(segment.file_name().unwrap()), segment).unwrap();
 }
 
-async fn is_in_doubt(node: &Node) -> bool {
-    node.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::LogInDoubt)
-}
-
 async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: impl FnOnce(&Node)) {
     let etcd = Etcd::start().await;
     let mut cluster = start("flushed 1", Some(&etcd)).await;
@@ -85,7 +82,7 @@ async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: impl Fn
     damaged.start().await;
     lagging.start().await;
     lagging.logged(&format!("{WAITING} {} at {}", intact.name(), intact.address())).await;
-    assert!(is_in_doubt(damaged).await);
+    assert!(damaged.has_problem(ProblemKind::LogInDoubt).await);
     let reports =
         [("a".into(), Ok::<_, String>(damaged.report().await)), ("b".into(), Ok(lagging.report().await))];
     let problems = cluster_problems(&reports);
@@ -155,10 +152,7 @@ async fn a_copy_from_before_the_cluster_grew_waits(commit: &str, etcd: Option<&E
     cluster.rw.set("commit", "flushed 1").start().await;
     for name in ["first", "second"] {
         let mut ro = cluster.ro(name, cluster.rw.address(), "tcp");
-        for (flag, value) in &flags[1..] {
-            ro.set(flag, value);
-        }
-        ro.set("commit", "flushed 1").start().await;
+        ro.set_flags(&flags[1..]).set("commit", "flushed 1").start().await;
         ro.attached().await;
         cluster.ros.push(ro);
     }
@@ -338,7 +332,9 @@ async fn f3_a_node_with_a_corrupt_log_keeps_its_id_and_its_promise() {
     crash([&mut cluster.rw, ro]);
     Damage::FlipBit.at_entry(ro, 3);
     ro.start().await;
-    assert!(is_quarantined(ro) && is_in_doubt(ro).await && ro.status().await.node == id);
+    assert!(
+        is_quarantined(ro) && ro.has_problem(ProblemKind::LogInDoubt).await && ro.status().await.node == id
+    );
     cluster.rw.start().await;
     assert_eq!(cluster.rw.status().await.role, Role::Ro);
     promote(&cluster.client().await, &Promotion::default()).await;
@@ -372,9 +368,9 @@ async fn assert_two_nodes_serve(cluster: &mut Cluster, count: u64) {
     cluster.ros.truncate(1);
     cluster.rw.start().await;
     cluster.ros[0].start().await;
-    crate::automatic_failover::settled(&cluster.nodes().collect::<Vec<_>>(), FIRST).await;
+    until_new_rw(&cluster.nodes().collect::<Vec<_>>(), FIRST).await;
     for node in cluster.nodes() {
-        let head = node.client(PATIENCE).await.head(&super::shard(), Consistency::Strong).await.unwrap();
+        let head = node.client(PATIENCE).await.head(&shard("s"), Consistency::Strong).await.unwrap();
         assert_eq!(head.entry.unwrap().seqno.get() + 1, count);
         assert_eq!(node.report().await.write_losses, []);
     }
@@ -442,7 +438,7 @@ async fn f17_a_log_that_ends_before_a_zeroed_block_is_in_doubt() {
     // A power loss can take this evidence too.
     fs::remove_file(cluster.rw.data_dir().join("log.flushed")).unwrap();
     cluster.rw.start().await;
-    assert!(is_in_doubt(&cluster.rw).await);
+    assert!(cluster.rw.has_problem(ProblemKind::LogInDoubt).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -489,7 +485,7 @@ async fn f17_a_doubt_outlasts_its_evidence_and_ends_when_the_node_has_caught_up(
     ro.kill();
     fs::write(segment, intact).unwrap();
     ro.start().await;
-    assert!(is_in_doubt(ro).await);
+    assert!(ro.has_problem(ProblemKind::LogInDoubt).await);
     rw.resume();
     ro.until_report("it has caught up", |ro| ro.failover.as_ref().unwrap().doubt.is_none()).await;
     crash([rw, ro]);

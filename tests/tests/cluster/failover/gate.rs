@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use headwater_protocol::frame::{OPENING_BYTES, REPLICATION, opening};
 use headwater_protocol::replication::ToRw;
+use headwater_tests::internal::{Relay, read_frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional, sink};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
-
-use crate::commits::relay::read_frame;
 
 /// What new replication connections get.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,30 +22,20 @@ pub(super) enum Admits {
 }
 
 pub(super) struct Gate {
-    pub(super) address: String,
+    relay: Relay,
     admits: Arc<watch::Sender<Admits>>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Gate {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 impl Gate {
     pub(super) async fn start(node: &str) -> Gate {
-        let address = format!("127.0.0.1:{}", headwater_tests::cluster::free_port());
-        let listener = TcpListener::bind(&address).await.unwrap();
         let admits = Arc::new(watch::Sender::new(Admits::Everything));
-        let (node, shared) = (node.to_owned(), admits.clone());
-        let task = tokio::spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                connections.spawn(relay(listener.accept().await.unwrap().0, node.clone(), shared.clone()));
-            }
-        });
-        Gate { address, admits, task }
+        let shared = admits.clone();
+        let relay = Relay::start(node, move |near, far| carry(near, far, shared.clone())).await;
+        Gate { relay, admits }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        self.relay.address()
     }
 
     pub(super) fn set(&self, admits: Admits) {
@@ -55,8 +43,11 @@ impl Gate {
     }
 }
 
-async fn relay(mut near: TcpStream, node: String, admits: Arc<watch::Sender<Admits>>) -> io::Result<()> {
-    let mut far = TcpStream::connect(node).await?;
+async fn carry(
+    mut near: TcpStream,
+    mut far: TcpStream,
+    admits: Arc<watch::Sender<Admits>>,
+) -> io::Result<()> {
     let mut preamble = [0; OPENING_BYTES];
     near.read_exact(&mut preamble).await?;
     far.write_all(&preamble).await?;

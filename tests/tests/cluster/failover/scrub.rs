@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node, eventually};
+use headwater_tests::internal::NodeExt;
 use headwater_tests::promotion::hand_over;
 
 use super::damage::{Damage, assert_recovers, files, is_quarantined, write};
@@ -37,8 +38,7 @@ async fn heal(node: &mut Node, damage: impl FnOnce(&Node)) {
     eventually("the corruption is found", async || (scrubbed(node).await > 0).then_some(())).await;
     let found = scrubbed(node).await;
     assert_eq!(scrubbed(node).await, found, "a repaired file is reported again");
-    node.kill();
-    node.start().await;
+    node.restart().await;
     assert!(!is_quarantined(node));
 }
 
@@ -97,8 +97,7 @@ async fn f19_a_wiped_segment_gets_no_header_before_a_checkpoint_replaces_it() {
     let log = cluster.rw.log();
     let (written, rewritten) = (log.find("checkpoint written").unwrap(), log.find("header rewritten"));
     assert!(rewritten.is_none_or(|rewritten| written < rewritten), "{log}");
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     assert_recovers(&cluster, Epoch::NONE, ENTRIES, BYTES).await;
 }
 

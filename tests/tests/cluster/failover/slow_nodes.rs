@@ -11,6 +11,7 @@ use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::{Epoch, Error};
 use headwater_tests::cluster::{Cluster, PATIENCE, connect, eventually};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::proxy;
 use tokio::time::sleep;
 
@@ -94,8 +95,7 @@ async fn f5_a_release_that_times_out_on_a_hung_disk_outlasts_a_restart() {
     let is_released = |text: String| text != before && !text.contains("777000000");
     let both = async || ["state-a", "state-b"].map(stored).into_iter().all(is_released).then_some(());
     eventually("the release is stored", both).await;
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     ro.attached().await;
 }
 

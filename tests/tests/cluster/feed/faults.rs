@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use headwater_client::{CommitMode, Promotion};
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use headwater_tests::proxy::Mode;
 
 use super::*;
-use crate::cold::{HungFile, corrupt_first_file};
+use crate::fixtures::feed::{assert_filled, next, read, take};
+use crate::fixtures::history::{HungFile, corrupt_first_file, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
     let mut cluster = Cluster::start_of_equals(&[STATE_ONLY], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let cut = name("cut");
     let appended = committed(&client, Commit::new().append(&cut, "0").append(&cut, "1")).await;
     committed(&client, Commit::new().truncate(&cut, seqno(1)).append(&cut, "2")).await;
@@ -30,7 +33,7 @@ async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
     cluster.ros[0].start().await;
     client.promote(&Promotion::default()).await.unwrap();
     assert!(failure(&mut lost).await.is_history_changed());
-    let client = on(&cluster.ros[0]).await;
+    let client = cluster.ros[0].reader().await;
     committed(&client, Commit::new().append(&name("lost"), "new").append(&name("intact"), "1")).await;
     assert_eq!(take(&mut intact, 1).await[0].0.data, "1");
     assert_eq!(read(&client, "intact", After(unaffected)).await.len(), 1);
@@ -45,7 +48,7 @@ async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
 async fn o2_a_lagging_node_waits_for_a_position_and_serves_it_without_the_rw() {
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&[]).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let (rw, ro) = (on(&cluster.rw).await, on(&cluster.ros[0]).await);
+    let (rw, ro) = (cluster.rw.reader().await, cluster.ros[0].reader().await);
     proxy.set(Mode::Held);
     fill(&cluster, 0..4).await;
     let position = After(read(&rw, "", Beginning).await.remove(7).1);
@@ -62,7 +65,7 @@ async fn o2_a_lagging_node_waits_for_a_position_and_serves_it_without_the_rw() {
 async fn o4_consumers_that_do_not_read_delay_no_other_and_later_get_everything() {
     let flags = [("memory-quota", "2MiB"), ("segment-bytes", "4MiB")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let mut stalled = Vec::from_iter((0..6).map(|_| client.feed("", Beginning, Strong)));
     // More than the sockets hold.
     let mut feed = client.feed("", Beginning, Strong);
@@ -71,7 +74,7 @@ async fn o4_consumers_that_do_not_read_delay_no_other_and_later_get_everything()
     assert!(take(&mut stalled[0], 12_000).await == all);
     cluster.ros[0].kill();
     assert!(take(&mut stalled[1], 12_000).await == all);
-    assert!(history(&cluster.rw).await.read_bytes > 0, "the second feed had nothing left to read");
+    assert!(cluster.rw.history_status().await.read_bytes > 0, "the second feed had nothing left to read");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,7 +84,7 @@ async fn o4_a_file_that_hangs_or_is_corrupt_stops_only_the_feeds_that_need_it() 
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let mut cold = Vec::from_iter((0..6).map(|_| client.feed("", Beginning, Strong)));
     for feed in &mut cold {
         assert!(!next(feed).await.unwrap().caught_up);

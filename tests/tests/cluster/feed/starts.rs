@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use headwater_client::{Consistency, PrefixCursor, PrefixEvent};
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{ClusterExt, NodeExt, append_to, seqno, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
-use crate::commits::support::append;
-use crate::http_api::support::{API, Http};
+use crate::fixtures::feed::{read, take};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_on_a_lagging_ro_start_after_their_sessions_writes() {
@@ -15,13 +16,13 @@ async fn streams_on_a_lagging_ro_start_after_their_sessions_writes() {
     let proxy = Proxy::start(cluster.rw.address()).await;
     let mut ro = cluster.ro("ro", proxy.address(), "tcp");
     ro.start().await;
-    let (client, a, b) = (on(&ro).await, name("a"), name("b"));
-    append(&client, &["a", "b"]).await;
+    let (client, a, b) = (ro.reader().await, name("a"), name("b"));
+    append_to(&client, &["a", "b"]).await;
     client.delete(&b).await.unwrap();
     let mut prefix = client.watch_prefix(PrefixCursor::new("b"));
     while !matches!(prefix.next().await.unwrap().unwrap(), PrefixEvent::Complete { .. }) {}
 
-    let writer = on(&cluster.rw).await;
+    let writer = cluster.rw.reader().await;
     proxy.set(Mode::Held);
     writer.delete(&a).await.unwrap();
     let (recreated, lsn) = writer.put(&b, "new".into()).await.unwrap();
@@ -46,12 +47,12 @@ async fn streams_on_a_lagging_ro_start_after_their_sessions_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_position_resumes_only_feeds_that_its_prefix_covers() {
     let cluster = Cluster::start(&API, &[]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     for shard in ["b/1", "a/1", "a/2"] {
-        append(&client, &[shard]).await;
+        append_to(&client, &[shard]).await;
     }
     let (_, position) = read(&client, "a/", Beginning).await.remove(0);
-    let (id, _) = Http::to(&cluster.rw).await.stream("/feed?prefix=a/").await.event("message").await;
+    let (id, _) = cluster.rw.http().await.stream("/feed?prefix=a/").await.event("message").await;
     assert_eq!(id, position.to_string());
     for prefix in ["a/", "a/2"] {
         assert_eq!(read(&client, prefix, After(position.clone())).await.len(), 1);
@@ -60,18 +61,18 @@ async fn a_position_resumes_only_feeds_that_its_prefix_covers() {
         let error = failure(&mut client.feed(prefix, After(position.clone()), Strong)).await;
         assert!(error.to_string().contains("another prefix") && !error.is_history_changed(), "{error}");
         let request = format!("/feed?prefix={prefix} | Last-Event-ID: {id}");
-        Http::to(&cluster.rw).await.get(&request).await.error(400, "invalid-argument");
+        cluster.rw.http().await.get(&request).await.error(400, "invalid-argument");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn positions_of_log_format_3_have_no_prefix_and_stay_valid() {
     let cluster = Cluster::start(&[API[0], API[1], ("log-format-max", "3")], &[]).await;
-    let client = client(&cluster).await;
-    append(&client, &["a"]).await;
+    let client = cluster.unrecorded_client().await;
+    append_to(&client, &["a"]).await;
     let all = read(&client, "", Beginning).await;
     assert_eq!(read(&client, "a", Beginning).await[0].1.to_string(), all[0].1.to_string());
-    let (id, _) = Http::to(&cluster.rw).await.stream("/feed?prefix=a").await.event("message").await;
+    let (id, _) = cluster.rw.http().await.stream("/feed?prefix=a").await.event("message").await;
     assert_eq!(id, all[0].1.to_string());
     assert_eq!(read(&client, "a", After(id.parse().unwrap())).await, []);
 }

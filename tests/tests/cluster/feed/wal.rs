@@ -4,9 +4,12 @@ use std::os::unix::fs::FileExt;
 
 use headwater_client::{CommitMode, Lsn, Promotion};
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::flags::{HTTP, STATE_ONLY};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::*;
-use crate::http_api::support::Http;
+use crate::fixtures::feed::{next, read, take};
+use crate::fixtures::history::{data, fill};
 
 const SHORT_WAL: (&str, &str) = ("checkpoint-bytes", "256KiB");
 
@@ -46,9 +49,10 @@ async fn assert_gap(client: &Client, start: FeedStart) {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_short_lived_shards_reach_live_and_resumed_feeds_on_every_node() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp", "shm"]).await;
-    let (client, mut feeds) = (client(&cluster).await.with_commit(CommitMode::Flushed(2)), Vec::new());
+    let (client, mut feeds) =
+        (cluster.unrecorded_client().await.with_commit(CommitMode::Flushed(2)), Vec::new());
     for node in cluster.nodes() {
-        let mut feed = on(node).await.feed("locks/", Now, Strong);
+        let mut feed = node.reader().await.feed("locks/", Now, Strong);
         feeds.push((next(&mut feed).await.unwrap().position, feed));
     }
     let mut empty = client.feed("locks/", Beginning, Strong);
@@ -63,7 +67,7 @@ async fn o5_short_lived_shards_reach_live_and_resumed_feeds_on_every_node() {
     client.promote(&Promotion::default()).await.unwrap();
     let expected = [expected, churn(&client.with_commit(CommitMode::Flushed(1)), 150..151).await.0].concat();
     for node in &cluster.ros {
-        let client = on(node).await;
+        let client = node.reader().await;
         assert_eq!(texts(&read(&client, "locks/", After(feeds[0].0.clone())).await), expected);
         assert_eq!(texts(&read(&client, "locks/", After(beginning.clone())).await), expected);
         for index in [0, 1, 300, 599] {
@@ -83,7 +87,7 @@ async fn o5_short_lived_shards_reach_live_and_resumed_feeds_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state() {
     let cluster = Cluster::start(&[("evict-above", "64KiB")], &[]).await;
-    let (client, mut ro) = (client(&cluster).await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
     ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
     for (round, part) in (0..5).flat_map(|round| (0..15).map(move |part| (round, part))) {
         let change = |commit: Commit, number: u64| {
@@ -98,17 +102,17 @@ async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state(
         committed(&client, (part * 100..part * 100 + 100).fold(Commit::new(), change)).await;
     }
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().files > 0).await;
-    let all = read(&on(&cluster.rw).await, "s/", Beginning).await;
-    assert!(all.len() == 375 * 11 && all == read(&on(&ro).await, "s/", Beginning).await, "{}", all.len());
-    assert!(read(&on(&cluster.rw).await, "s/", After(all[10].1.clone())).await == all[11..]);
-    assert_eq!(history(&cluster.rw).await.read_bytes, 0);
+    let all = read(&cluster.rw.reader().await, "s/", Beginning).await;
+    assert!(all.len() == 375 * 11 && all == read(&ro.reader().await, "s/", Beginning).await, "{}", all.len());
+    assert!(read(&cluster.rw.reader().await, "s/", After(all[10].1.clone())).await == all[11..]);
+    assert_eq!(cluster.rw.history_status().await.read_bytes, 0);
 }
 
 /// The last entry of each commit is removed, so the first feed lacks it. The WAL still has it.
 #[tokio::test(flavor = "multi_thread")]
 async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
-    let cluster = Cluster::start(&[crate::degraded::HTTP, ("http-api", "on")], &[]).await;
-    let (client, [kept, cut]) = (client(&cluster).await, ["s/kept", "s/cut"].map(name));
+    let cluster = Cluster::start(&[HTTP, ("http-api", "on")], &[]).await;
+    let (client, [kept, cut]) = (cluster.unrecorded_client().await, ["s/kept", "s/cut"].map(name));
     let mut lsns = Vec::new();
     // These fill more than one batch.
     for _ in 0..20 {
@@ -124,8 +128,8 @@ async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
     }
     assert_eq!(Vec::from_iter(batch.changes.iter().map(FeedChange::lsn)), lsns[..batch.changes.len()]);
     let first = batch.position_after_commit(&batch.changes[0]);
-    let line = crate::erase::headwater(&cluster.rw, &["feed", "s/", "--limit", "1"], 0).await;
-    let (mut events, mut id) = (Http::to(&cluster.rw).await.stream("/feed?prefix=s/").await, None);
+    let line = cluster.rw.cli("feed s/ --limit 1").expect_json(0).await;
+    let (mut events, mut id) = (cluster.rw.http().await.stream("/feed?prefix=s/").await, None);
     while id.as_ref().is_none_or(|id: &FeedPosition| id.lsn() < lsns[0]) {
         let event = events.next().await.unwrap();
         id = event.lines().find_map(|line| line.strip_prefix("id: ")?.parse().ok());
@@ -142,7 +146,7 @@ async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_corrupt_log_is_a_gap_for_earlier_positions_only() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let (first, second) = (churn(&client, 0..1).await.1, churn(&client, 1..40).await.1);
     let (expected, _) = churn(&client, 40..50).await;
     fill(&cluster, 0..cluster.rw.status().await.ring_bytes / 3000).await;
@@ -161,22 +165,22 @@ async fn o5_corrupt_log_is_a_gap_for_earlier_positions_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_an_ro_without_a_disk_serves_its_ring_buffer() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, mut ro) = (client(&cluster).await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
     ro.set("data-dir", "none").start().await;
     ro.attached().await;
     let start = AfterLsn(churn(&client, 0..1).await.1);
     let (expected, _) = churn(&client, 1..5).await;
-    assert_eq!(texts(&read(&on(&ro).await, "locks/", start.clone()).await), expected);
+    assert_eq!(texts(&read(&ro.reader().await, "locks/", start.clone()).await), expected);
     fill(&cluster, 0..cluster.rw.status().await.ring_bytes / 3000).await;
-    assert_gap(&on(&ro).await, start).await;
+    assert_gap(&ro.reader().await, start).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o6_the_position_of_a_quiet_feed_stays_within_the_wal() {
-    let cluster = Cluster::start(&[SHORT_WAL, crate::degraded::HTTP, ("http-api", "on")], &[]).await;
-    let client = client(&cluster).await;
+    let cluster = Cluster::start(&[SHORT_WAL, HTTP, ("http-api", "on")], &[]).await;
+    let client = cluster.unrecorded_client().await;
     let mut feed = client.feed("locks/", Now, Strong);
-    let mut events = Http::to(&cluster.rw).await.stream("/feed?prefix=locks/&since=now").await;
+    let mut events = cluster.rw.http().await.stream("/feed?prefix=locks/&since=now").await;
     events.event("caught-up").await;
     let old = next(&mut feed).await.unwrap().position;
     eventually("the first segment is deleted", async || {

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use headwater_protocol::{Consistency, ShardName};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{ClusterExt, NodeExt, http_get};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-use crate::http::{get, http_address};
 
 /// A named pipe, so that its reader can leave and return.
 struct Pipe(TempDir);
@@ -42,15 +42,14 @@ impl Pipe {
 
     /// Starts a cluster whose RW logs to this pipe.
     async fn start_cluster(&self) -> Cluster {
-        let dir = tempfile::tempdir().unwrap();
-        let log = dir.path().join("rw.log");
+        let mut cluster = Cluster::stopped(&[]);
+        let log = cluster.dir.path().join("rw.log");
         symlink(self.path(), &log).unwrap();
-        let mut rw = Node::rw(dir.path(), "rw");
-        rw.set("http-listen", "127.0.0.1:0").spawn();
+        cluster.rw.set_flags(&[HTTP]).spawn();
         // A failing test reads this path, and must not block on it.
         fs::remove_file(log).unwrap();
-        rw.ready().await;
-        Cluster { rw, ros: Vec::new(), dir }
+        cluster.rw.ready().await;
+        cluster
     }
 }
 
@@ -64,8 +63,7 @@ async fn a_full_log_pipe_blocks_neither_replication_nor_sigterm() {
     cluster.rw.client(PATIENCE).await.append(&shard, "entry".into()).await.unwrap();
     let head = cluster.ros[0].connect().await.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "entry");
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,9 +71,9 @@ async fn lines_dropped_without_a_reader_are_counted_and_reported() {
     let pipe = Pipe::new();
     let reader = pipe.fill();
     let mut cluster = pipe.start_cluster().await;
-    let address = http_address(&cluster.rw).await;
+    let address = cluster.rw.http_address().await;
     let dropped = async || -> u64 {
-        let (_, metrics) = get(&address, "/metrics", "").await;
+        let (_, metrics) = http_get(&address, "/metrics", "").await;
         let count = metrics.lines().find_map(|line| line.strip_prefix("headwater_log_lines_dropped_total "));
         count.unwrap().parse().unwrap()
     };

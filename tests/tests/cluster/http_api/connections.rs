@@ -1,15 +1,16 @@
 //! Which requests and connections the API admits.
 
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{Http, NodeExt, http_get};
 use tokio::io::AsyncReadExt;
 
 use super::*;
-use crate::http::{get, http_address};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p1_the_api_is_off_by_default() {
     let cluster = Cluster::start(&API[..1], &[]).await;
     for request in ["GET /shards", "POST /shards/a", "GET /feed", "GET /openapi.json"] {
-        Http::to(&cluster.rw).await.call(request, "").await.error(404, "api-disabled");
+        cluster.rw.http().await.call(request, "").await.error(404, "api-disabled");
     }
 }
 
@@ -22,14 +23,10 @@ async fn p2_foreign_origins_and_host_names_are_refused() {
         "Host: other | Origin: http://other",
     ] {
         for request in ["GET /shards", "POST /shards/a", "OPTIONS /shards/a"] {
-            Http::to(&cluster.rw)
-                .await
-                .call(&format!("{request} | {headers}"), "")
-                .await
-                .error(403, "denied");
+            cluster.rw.http().await.call(&format!("{request} | {headers}"), "").await.error(403, "denied");
         }
     }
-    let mut http = Http::to(&cluster.rw).await;
+    let mut http = cluster.rw.http().await;
     assert_eq!(
         http.call("POST /shards/a | Host: balancer:80 | Content-Type: text/html", "<b>").await.ok()["seqno"],
         0
@@ -45,7 +42,7 @@ async fn p2_foreign_origins_and_host_names_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
     let cluster = cluster(&[("connections-max", "20")], 0).await;
-    let (address, mut sessions) = (http_address(&cluster.rw).await, Vec::new());
+    let (address, mut sessions) = (cluster.rw.http_address().await, Vec::new());
     let refusal = loop {
         let mut http = Http::at(&address).await;
         match http.get("/shards").await {
@@ -75,7 +72,7 @@ async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
 
     // Silent connections shed only each other, and then time out.
     let mut silent = join_all((0..50).map(|_| Http::at(&address))).await;
-    assert_eq!(get(&address, "/readyz", "").await.0, 200);
+    assert_eq!(http_get(&address, "/readyz", "").await.0, 200);
     let closed = join_all(silent.iter_mut().map(async |http| http.socket.read_to_end(&mut Vec::new()).await));
     tokio::time::timeout(Duration::from_secs(60), closed).await.unwrap();
     for http in sessions {
@@ -92,12 +89,12 @@ async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
 async fn an_incomplete_body_is_not_written() {
     let cluster = cluster(&[], 0).await;
     for (framing, body) in [("Content-Length: 9", "half"), ("Transfer-Encoding: chunked", "4\r\nhalf\r\n")] {
-        let mut http = Http::to(&cluster.rw).await;
+        let mut http = cluster.rw.http().await;
         http.send(&format!("POST /shards/a | {framing}"), body).await;
         tokio::io::AsyncWriteExt::shutdown(&mut http.socket).await.unwrap();
         http.receive().await.error(400, "invalid-argument");
     }
-    let mut http = Http::to(&cluster.rw).await;
+    let mut http = cluster.rw.http().await;
     http.get("/shards/a").await.error(404, "unknown-shard");
     http.call("POST /shards/a | Content-Length: 99999 | Expect: 100-continue", "")
         .await

@@ -3,6 +3,9 @@
 use std::cell::Cell;
 
 use headwater_client::Promotion;
+use headwater_tests::cluster::Node;
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{ClusterExt, NodeExt, scan_data};
 use headwater_tests::promotion::promote;
 
 use super::*;
@@ -11,7 +14,7 @@ use super::*;
 async fn p3_an_unknown_outcome_differs_from_a_failure() {
     // From log format 4 on, the RO would wait for the next RW to resolve the write that is in flight.
     let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
-    let (mut rw, mut ro) = (Http::to(&cluster.rw).await, Http::to(&cluster.ros[0]).await);
+    let (mut rw, mut ro) = (cluster.rw.http().await, cluster.ros[0].http().await);
     // There is no second RO, so these fall back to the default mode after their deadlines.
     for http in [&mut rw, &mut ro] {
         http.call("POST /shards/b", "").await.ok();
@@ -30,7 +33,10 @@ async fn p3_an_unknown_outcome_differs_from_a_failure() {
     ro.send("POST /shards/a?timeout_ms=60000", "waits").await;
     cluster.rw.start().await;
     ro.receive().await.ok();
-    assert_eq!(contents(&client(&cluster).await, "a").await, ["late", "late", "ok", "in flight", "waits"]);
+    assert_eq!(
+        scan_data(&cluster.unrecorded_client().await, "a").await,
+        ["late", "late", "ok", "in flight", "waits"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,7 +44,7 @@ async fn each_node_takes_writes_through_switchovers_on_one_connection() {
     let cluster = cluster(&[], 2).await;
     let (client, done, written) = (cluster.client().await, Cell::new(false), Cell::new(0));
     let writers = join_all(cluster.nodes().map(async |node| {
-        let (mut http, shard) = (Http::to(node).await, node.name());
+        let (mut http, shard) = (node.http().await, node.name());
         for seqno in (0..).take_while(|_| !done.get()) {
             // So that writes also arrive while there is no RW.
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -65,9 +71,9 @@ async fn each_node_takes_writes_through_switchovers_on_one_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
     let mut cluster = cluster(&[("deadline", "60s")], 1).await;
-    let (mut idle, mut writer) = (Http::to(&cluster.ros[0]).await, Http::to(&cluster.ros[0]).await);
+    let (mut idle, mut writer) = (cluster.ros[0].http().await, cluster.ros[0].http().await);
     idle.call("POST /shards/a", "x").await.ok();
-    let mut feed = Http::to(&cluster.ros[0]).await.stream("/feed?since=now&prefix=b").await;
+    let mut feed = cluster.ros[0].http().await.stream("/feed?since=now&prefix=b").await;
     feed.event("caught-up").await;
     let before = cluster.rw.status().await.positions.flushed;
     // It waits for its deadline, which is after the grace period of other responses.
@@ -82,7 +88,7 @@ async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_forwarded_to_a_silent_rw_that_was_replaced() {
     let cluster = cluster(&[], 2).await;
-    let (client, mut ros) = (cluster.client().await, join_all(cluster.ros.iter().map(Http::to)).await);
+    let (client, mut ros) = (cluster.client().await, join_all(cluster.ros.iter().map(Node::http)).await);
     for http in &mut ros {
         http.call("POST /shards/a?commit=flushed:2", "").await.ok();
     }
@@ -102,7 +108,7 @@ async fn a_write_that_waits_for_an_rw_fails_definitely_at_shutdown() {
     cluster.rw.kill();
     let ro = &cluster.ros[0];
     ro.until("it is detached", |status| !status.upstream.as_ref().unwrap().connected).await;
-    let mut http = Http::to(ro).await;
+    let mut http = ro.http().await;
     http.call("POST /shards/a?timeout_ms=200", "").await.error(503, "no-rw");
     assert_eq!(http.call("POST /shards/a?timeout_ms=600000 | Expect: 100-continue", "x").await.status, 100);
     ro.terminate();
@@ -118,7 +124,8 @@ async fn no_write_is_forwarded_to_another_cluster_at_the_advertised_address() {
     ro.attached().await;
     // The RW forwards nothing.
     for (node, ms, status) in [(&misconfigured.rw, 60_000, 200), (&ro, 1000, 503)] {
-        let response = Http::to(node)
+        let response = node
+            .http()
             .await
             .call(&format!("POST /shards/a?producer=p&sequence=0&timeout_ms={ms}"), "x")
             .await;
@@ -131,7 +138,7 @@ async fn waiting_requests_follow_a_failover() {
     let mut cluster = cluster(&[("deadline", "10m")], 2).await;
     let (client, mut waiting) = (cluster.client().await, Vec::new());
     for ro in &cluster.ros {
-        let (mut read, write, once) = (Http::to(ro).await, Http::to(ro).await, Http::to(ro).await);
+        let (mut read, write, once) = (ro.http().await, ro.http().await, ro.http().await);
         let lsn = read.call("POST /shards/a?commit=flushed:2", "").await.ok()["lsn"].as_u64().unwrap();
         // Only the next epoch reaches this LSN.
         read.send(&format!("GET /shards/a?consistency=at-least:{}", lsn + 10_000), "").await;
@@ -159,5 +166,5 @@ async fn waiting_requests_follow_a_failover() {
         write.receive().await.ok();
         read.receive().await.ok();
     }
-    assert_eq!(contents(&client, "b").await, ["x", "x"]);
+    assert_eq!(scan_data(&client, "b").await, ["x", "x"]);
 }

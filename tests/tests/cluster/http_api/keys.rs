@@ -1,11 +1,13 @@
 //! The header `Idempotency-Key`.
 
+use headwater_tests::internal::{ClusterExt, NodeExt, scan_data};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resent_write_gets_its_first_response_from_any_node() {
     let cluster = cluster(&[], 1).await;
-    let (mut rw, mut ro) = (Http::to(&cluster.rw).await, Http::to(&cluster.ros[0]).await);
+    let (mut rw, mut ro) = (cluster.rw.http().await, cluster.ros[0].http().await);
     let commit = json!({ "operations": [{ "op": "append", "shard": "a", "data": "4" }] }).to_string();
     let mut sent = Vec::new();
     for (key, (request, body, status)) in [
@@ -44,13 +46,13 @@ async fn a_resent_write_gets_its_first_response_from_any_node() {
                 .error(400, "invalid-argument");
         }
     }
-    assert_eq!(contents(&client(&cluster).await, "a").await, ["3", "4"]);
+    assert_eq!(scan_data(&cluster.unrecorded_client().await, "a").await, ["3", "4"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p3_a_node_that_cannot_look_a_key_up_does_not_report_a_failure() {
     let mut cluster = cluster(&[], 1).await;
-    let mut ro = Http::to(&cluster.ros[0]).await;
+    let mut ro = cluster.ros[0].http().await;
     let request = |ms| format!("POST /shards/a?timeout_ms={ms} | Idempotency-Key: k");
     ro.call(&request(60_000), "x").await.ok();
     cluster.rw.kill();
@@ -70,7 +72,7 @@ async fn before_log_format_4_a_write_succeeds_and_says_that_its_key_had_no_effec
     let write = async |cluster: &Cluster, seqnos: [u64; 2], is_unsupported| {
         for (node, seqno) in cluster.nodes().zip(seqnos) {
             let response =
-                Http::to(node).await.call("POST /shards/a?timeout_ms=60000 | Idempotency-Key: k", "x").await;
+                node.http().await.call("POST /shards/a?timeout_ms=60000 | Idempotency-Key: k", "x").await;
             assert_eq!(response.ok()["seqno"], seqno);
             assert_eq!(response.headers.contains_key("idempotency-key-unsupported"), is_unsupported);
         }
@@ -79,6 +81,6 @@ async fn before_log_format_4_a_write_succeeds_and_says_that_its_key_had_no_effec
     cluster.rw.unset("log-format-max");
     cluster.crash_rw().await;
     cluster.all_attached().await;
-    client(&cluster).await.upgrade_format().await.unwrap();
+    cluster.unrecorded_client().await.upgrade_format().await.unwrap();
     write(&cluster, [2, 2], false).await;
 }

@@ -1,5 +1,8 @@
 //! Each operation, at the RW and through an RO. These tests also pin the routes, parameters and fields.
 
+use headwater_tests::cluster::Node;
+use headwater_tests::internal::{Http, NodeExt};
+
 use super::*;
 
 /// Runs `check` on the RW of one cluster, and on the RO of another.
@@ -7,7 +10,7 @@ async fn on_each_role(check: impl AsyncFn(Http)) {
     for ros in [0, 1] {
         let cluster = cluster(&[], ros).await;
         let node = cluster.nodes().last().unwrap();
-        check(Http::to(node).await).await;
+        check(node.http().await).await;
         assert_eq!(node.status().await.errors.get("not-writable").unwrap_or(&0), &0);
     }
 }
@@ -212,7 +215,7 @@ async fn a_bad_request_names_its_cause_writes_nothing_and_keeps_the_connection()
 #[tokio::test(flavor = "multi_thread")]
 async fn of_concurrent_conditional_writes_exactly_one_wins() {
     let cluster = cluster(&[], 1).await;
-    let mut all = join_all((0..4).flat_map(|_| cluster.nodes()).map(Http::to)).await;
+    let mut all = join_all((0..4).flat_map(|_| cluster.nodes()).map(Node::http)).await;
     for round in 0..10 {
         // Only the first round creates the shard. The others recreate it.
         for (condition, winners) in [

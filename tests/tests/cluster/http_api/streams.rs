@@ -1,13 +1,15 @@
 //! The feed and watches.
 
 use headwater_client::Promotion;
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{ClusterExt, NodeExt};
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
-    let cluster = cluster(&[crate::feed::STATE_ONLY], 1).await;
-    let mut rw = Http::to(&cluster.rw).await;
+    let cluster = cluster(&[STATE_ONLY], 1).await;
+    let mut rw = cluster.rw.http().await;
     let forged = "\r\n\nevent: failure\nid: 0\n\n";
     let operations =
         ["o/1", "other", "o/2"].map(|shard| json!({ "op": "append", "shard": shard, "data": forged }));
@@ -15,7 +17,7 @@ async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
         rw.call("POST /commit", json!({ "operations": operations }).to_string()).await.ok()["lsn"].take();
     rw.call("POST /shards/o/1", "second").await.ok();
 
-    let mut feed = Http::to(&cluster.ros[0]).await.stream("/feed?prefix=o/&since=2020-01-01T00:00:00Z").await;
+    let mut feed = cluster.ros[0].http().await.stream("/feed?prefix=o/&since=2020-01-01T00:00:00Z").await;
     let (first, commit) = feed.event("message").await;
     assert_eq!(column(&commit["changes"], "shard"), json!(["o/1", "o/2"]));
     assert!(commit["changes"][1]["data"] == forged && commit["changes"][1]["lsn"] == lsn, "{commit}");
@@ -30,7 +32,7 @@ async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
         assert_eq!(rw.next().await, None);
     }
 
-    let mut fresh = Http::to(&cluster.rw).await.stream("/feed?since=now").await;
+    let mut fresh = cluster.rw.http().await.stream("/feed?since=now").await;
     fresh.event("caught-up").await;
     rw.call("DELETE /shards/o/1", "").await.ok();
     for feed in [&mut feed, &mut fresh] {
@@ -47,8 +49,8 @@ async fn the_feed_has_whole_commits_and_resumes_on_another_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_resumes_and_reports_removed_entries() {
     let cluster = cluster(&[], 1).await;
-    let mut rw = Http::to(&cluster.rw).await;
-    let mut watch = Http::to(&cluster.ros[0]).await.stream("/watch/a").await;
+    let mut rw = cluster.rw.http().await;
+    let mut watch = cluster.ros[0].http().await.stream("/watch/a").await;
     let mut ids = vec![watch.event("caught-up").await.0];
     for seqno in 0..3 {
         let lsn = rw.call("POST /shards/a", "x").await.ok()["lsn"].take();
@@ -82,23 +84,22 @@ async fn e6_a_stream_does_not_resume_after_a_rollback_that_repeats_its_epoch_and
     rw.kill();
     headwater_harness::files::copy_all(&rw.data_dir(), &backup).unwrap();
     rw.start().await;
-    let mut http = Http::to(rw).await;
+    let mut http = rw.http().await;
     let lsn = http.call("POST /shards/a", "same").await.ok()["lsn"].take();
     let mut resumptions = Vec::new();
     for path in ["/feed?follow=false", "/watch/a?from=0&follow=false"] {
-        let (id, _) = Http::to(rw).await.stream(path).await.event("message").await;
+        let (id, _) = rw.http().await.stream(path).await.event("message").await;
         resumptions.push(format!("{path} | Last-Event-ID: {id}"));
     }
-    rw.kill();
-    rw.start().await;
+    rw.restart().await;
     for resumption in &resumptions {
-        Http::to(rw).await.stream(resumption).await.event("caught-up").await;
+        rw.http().await.stream(resumption).await.event("caught-up").await;
     }
     rw.kill();
     std::fs::remove_dir_all(rw.data_dir()).unwrap();
     std::fs::rename(backup, rw.data_dir()).unwrap();
     rw.start().await;
-    let mut http = Http::to(rw).await;
+    let mut http = rw.http().await;
     assert_eq!(http.call("POST /shards/a", "size").await.ok()["lsn"], lsn);
     for resumption in &resumptions {
         http.get(resumption).await.error(410, "history-changed");
@@ -108,20 +109,20 @@ async fn e6_a_stream_does_not_resume_after_a_rollback_that_repeats_its_epoch_and
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_does_not_resume_after_a_lost_write() {
     let mut cluster = cluster(&[], 1).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     cluster.ros[0].kill();
-    Http::to(&cluster.rw).await.call("POST /shards/a", "same").await.ok();
+    cluster.rw.http().await.call("POST /shards/a", "same").await.ok();
     let resumptions = ["/feed", "/watch/a?from=0"].map(async |path| {
         format!(
             "{path} | Last-Event-ID: {}",
-            Http::to(&cluster.rw).await.stream(path).await.event("message").await.0
+            cluster.rw.http().await.stream(path).await.event("message").await.0
         )
     });
     let resumptions = join_all(resumptions).await;
     cluster.rw.kill();
     cluster.ros[0].start().await;
     client.promote(&Promotion::default()).await.unwrap();
-    let mut http = Http::to(&cluster.ros[0]).await;
+    let mut http = cluster.ros[0].http().await;
     // First the entry is missing, and then it is replaced.
     for shard in ["other", "a"] {
         http.call(&format!("POST /shards/{shard}?timeout_ms=60000"), "same").await.ok();
@@ -134,20 +135,15 @@ async fn a_stream_does_not_resume_after_a_lost_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn p5_streams_end_with_the_role_even_if_unread() {
     let cluster = cluster(&[], 1).await;
-    let mut rw = Http::to(&cluster.rw).await;
+    let mut rw = cluster.rw.http().await;
     // As JSON, this exceeds the sockets' buffers.
     for _ in 0..100 {
         rw.call("POST /shards/large", [1; 16_000]).await.ok();
     }
     let mut streams = Vec::new();
     for node in cluster.nodes() {
-        let mut feed = Http::to(node).await.stream("/feed?since=now").await;
-        streams.push((
-            node,
-            feed.event("caught-up").await.0,
-            feed,
-            Http::to(node).await.stream("/feed").await,
-        ));
+        let mut feed = node.http().await.stream("/feed?since=now").await;
+        streams.push((node, feed.event("caught-up").await.0, feed, node.http().await.stream("/feed").await));
     }
     cluster.settled(hand_over(&cluster.client().await, "ro0").await.epoch).await;
     rw.call("POST /shards/a?timeout_ms=60000", "after").await.ok();
@@ -162,8 +158,8 @@ async fn p5_streams_end_with_the_role_even_if_unread() {
 #[tokio::test(flavor = "multi_thread")]
 async fn p5_a_strong_stream_does_not_stay_silent_on_a_node_that_is_cut_off() {
     let cluster = cluster(&[("commit", "flushed 1")], 1).await;
-    let mut strong = Http::to(&cluster.rw).await.stream("/feed?timeout_ms=600000").await;
-    let mut weak = Http::to(&cluster.rw).await.stream("/feed?consistency=eventual").await;
+    let mut strong = cluster.rw.http().await.stream("/feed?timeout_ms=600000").await;
+    let mut weak = cluster.rw.http().await.stream("/feed?consistency=eventual").await;
     let resumption = format!("/feed | Last-Event-ID: {}", strong.event("caught-up").await.0);
     weak.event("caught-up").await;
     cluster.ros[0].pause();
@@ -182,10 +178,9 @@ async fn p5_a_strong_stream_does_not_stay_silent_on_a_node_that_is_cut_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_continue_while_a_feed_skips_changes() {
     let cluster = cluster(&[], 0).await;
-    let mut feed =
-        Http::to(&cluster.rw).await.stream("/feed?since=2200-01-01T00:00:00Z&heartbeat=true").await;
+    let mut feed = cluster.rw.http().await.stream("/feed?since=2200-01-01T00:00:00Z&heartbeat=true").await;
     feed.event("caught-up").await;
-    let mut writer = Http::to(&cluster.rw).await;
+    let mut writer = cluster.rw.http().await;
     let writes = async {
         loop {
             writer.call("POST /shards/a", "x").await.ok();

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use headwater_tests::cluster::program;
+use headwater_tests::internal::cli;
 
 use super::read;
 
@@ -52,8 +53,7 @@ fn the_long_help_names_every_pinned_json_field() {
         let mut command = vec!["headwater", words.next().unwrap()];
         let subcommands = listed(&command, "Commands:");
         command.extend(words.next().filter(|word| subcommands.iter().any(|name| name == word)));
-        let output = Command::new(program("headwater")).args(&command[1..]).arg("--help").output().unwrap();
-        let help = String::from_utf8(output.stdout).unwrap();
+        let help = cli(&command[1..]).arg("--help").run_blocking().stdout;
         let json = help.split_once("\nJSON output:\n").map_or("", |(_, json)| json);
         let named = Vec::from_iter(json.split(|c: char| !c.is_alphanumeric() && c != '_'));
         let paths = lines.lines().filter_map(|line| line.strip_prefix("$.")?.split(':').next());

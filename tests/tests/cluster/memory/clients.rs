@@ -2,6 +2,7 @@
 
 use headwater_protocol::Consistency;
 use headwater_protocol::request::Request;
+use headwater_tests::internal::{NodeExt, shard as name, with_stacks};
 use tokio::net::TcpSocket;
 
 use super::*;
@@ -24,14 +25,14 @@ pub(super) async fn paused(node: &Node, request: Request) -> TcpStream {
 async fn paused_readers_are_refused_or_shed_and_service_continues() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(128));
+    rw.limit_memory("rw-node", 'd', with_stacks(128));
     rw.start().await;
     for _ in 0..ENTRIES / 1000 {
         commit(&rw, appends(1000, &[7; 1000], |_| name("log"))).await.unwrap();
     }
     let (shard, from, consistency) = (name("log"), Seqno::ZERO, Consistency::Strong);
     let scan = Request::Scan { shard: shard.clone(), from, limit: ENTRIES, bytes_max: u32::MAX, consistency };
-    let (connection, mut readers) = (connect(&rw).await, Vec::new());
+    let (connection, mut readers) = (rw.direct().await, Vec::new());
     for round in 0..40 {
         readers.push(paused(&rw, scan.clone()).await);
         readers.push(paused(&rw, Request::Watch { shard: shard.clone(), from }).await);

@@ -2,11 +2,12 @@
 
 use headwater_protocol::status::ProblemKind::MemoryFull;
 use headwater_protocol::{Consistency, ErrorKind};
+use headwater_tests::internal::{
+    NodeExt, connect_sql, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
+};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::degraded::{cleared, shown};
-use crate::http::{get, http_address};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_rw_rejects_appends_and_serves_everything_else() {
@@ -23,11 +24,11 @@ async fn a_full_rw_rejects_appends_and_serves_everything_else() {
     for part in ["4.0 MiB of 4.0 MiB", "Truncate or delete", "memory_quota"] {
         assert!(error.to_string().contains(part), "{error}");
     }
-    let connection = connect(&rw).await;
+    let connection = rw.direct().await;
     let head = async |shard| connection.head(shard, Consistency::Strong, PATIENCE).await.unwrap().entry;
     assert_eq!((head(&catalog).await, head(&oracle).await.unwrap().seqno), (None, seqno(0)));
-    shown(&rw, MemoryFull).await;
-    assert_eq!(get(&http_address(&rw).await, "/readyz", "").await.0, 200);
+    until_shown(&rw, MemoryFull).await;
+    assert_eq!(http_get(&rw.http_address().await, "/readyz", "").await.0, 200);
 
     // More than the reserve in total: these must not use it up.
     for head in 1..40 {
@@ -39,7 +40,7 @@ async fn a_full_rw_rejects_appends_and_serves_everything_else() {
     assert!(commit(&rw, excuse).await.unwrap_err().is_memory_quota());
 
     commit(&rw, Commit::new().delete(&name("large"))).await.unwrap();
-    cleared(&rw, MemoryFull).await;
+    until_cleared(&rw, MemoryFull).await;
     assert_eq!(fill(&rw, "again", LARGE, 10).await, 10);
 }
 
@@ -49,7 +50,7 @@ async fn tiny_entries_and_shards_count_with_their_overhead() {
     for shard in [entries, |n| name(&format!("{n:0200}"))] {
         let dir = tempfile::tempdir().unwrap();
         let mut rw = rw(dir.path());
-        limit(&mut rw, "rw-node", 'd', with_stacks(80));
+        rw.limit_memory("rw-node", 'd', with_stacks(80));
         rw.start().await;
         let empty = rw.memory_bytes();
         let mut batch = 0;
@@ -70,7 +71,7 @@ async fn concurrent_large_writes_are_rejected_instead_of_aborting() {
     for (flag, mib) in [('d', 128), ('v', 320)] {
         let dir = tempfile::tempdir().unwrap();
         let mut rw = rw(dir.path());
-        limit(&mut rw, "rw-node", flag, with_stacks(mib));
+        rw.limit_memory("rw-node", flag, with_stacks(mib));
         rw.start().await;
         let (data, mut writes) = (Bytes::from(vec![7; 2 << 20]), JoinSet::new());
         // Each request lacks its last byte until the node has taken all of them off their sockets.
@@ -119,7 +120,7 @@ async fn uncommitted_writes_count() {
     ro.start().await;
     assert_eq!(fill(&rw, "first", 1, 1).await, 1);
     ro.pause();
-    let (connection, mut writes) = (connect(&rw).await, JoinSet::new());
+    let (connection, mut writes) = (rw.direct().await, JoinSet::new());
     for n in 0..8 {
         let (connection, data) = (connection.clone(), Bytes::from(vec![7; LARGE]));
         writes.spawn(
@@ -142,7 +143,7 @@ async fn a_fragmented_heap_rejects_appends_instead_of_aborting() {
     static DATA: [u8; 100_000] = [7; 100_000];
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(160));
+    rw.limit_memory("rw-node", 'd', with_stacks(160));
     rw.set("ring-bytes", "64MiB").set("entry-bytes-max", "16MiB").set("fsync", "off").start().await;
     for bytes in [1_500, 6_000, 25_000, 100_000] {
         let (shard, kept) = (name(&bytes.to_string()), name("kept"));
@@ -155,8 +156,7 @@ async fn a_fragmented_heap_rejects_appends_instead_of_aborting() {
         };
         assert!(error.is_memory_quota(), "{error}");
         if error.to_string().contains("fragmented") {
-            rw.kill();
-            rw.start().await;
+            rw.restart().await;
             return commit(&rw, Commit::new().append(&shard, &DATA[..bytes])).await.unwrap();
         }
         commit(&rw, Commit::new().delete(&shard)).await.unwrap();
@@ -168,13 +168,12 @@ async fn a_fragmented_heap_rejects_appends_instead_of_aborting() {
 async fn open_sql_transactions_are_rejected_instead_of_aborting() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(128));
+    rw.limit_memory("rw-node", 'd', with_stacks(128));
     rw.set("pg-listen", "127.0.0.1:0").start().await;
-    let url = format!("postgres://me@{}/any", rw.status().await.doors.pg.unwrap());
+    let url = format!("postgres://me@{}/any", rw.pg_address().await);
     let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
     for n in 0..160 {
-        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-        tokio::spawn(connection);
+        let client = connect_sql(&url.parse().unwrap()).await.unwrap();
         client.batch_execute("BEGIN").await.unwrap();
         match client.execute("INSERT INTO consensus VALUES ($1, 0, $2)", &[&n.to_string(), &data]).await {
             Ok(_) => open.push(client),

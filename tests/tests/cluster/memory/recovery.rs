@@ -1,5 +1,7 @@
 //! Restarts under a memory limit.
 
+use headwater_tests::internal::{NodeExt, with_stacks};
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -7,7 +9,7 @@ async fn a_full_node_restarts_under_its_limit_and_explains_a_lower_one() {
     for from_checkpoint in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let mut rw = rw(dir.path());
-        limit(&mut rw, "rw-node", 'd', with_stacks(112));
+        rw.limit_memory("rw-node", 'd', with_stacks(112));
         rw.start().await;
         let count = fill(&rw, "s", LARGE, 1000).await;
         assert!((100..400).contains(&count), "{count}");
@@ -18,13 +20,13 @@ async fn a_full_node_restarts_under_its_limit_and_explains_a_lower_one() {
         }
         rw.kill();
 
-        limit(&mut rw, "rw-node", 'd', with_stacks(64));
+        rw.limit_memory("rw-node", 'd', with_stacks(64));
         rw.spawn();
         assert_eq!(rw.exited().await.code(), Some(1));
         assert!(rw.log().contains("the data does not fit in memory"), "{}", rw.log());
 
         // A quota below the data does not prevent the start.
-        limit(&mut rw, "rw-node", 'd', with_stacks(112));
+        rw.limit_memory("rw-node", 'd', with_stacks(112));
         rw.set("memory-quota", "1MiB").start().await;
         assert_eq!((rw.status().await.entries, fill(&rw, "more", 1, 1).await), (count, 0));
         truncate(&rw, "s", count).await;
@@ -32,7 +34,7 @@ async fn a_full_node_restarts_under_its_limit_and_explains_a_lower_one() {
         rw.kill();
 
         // The log and the checkpoint still hold the truncated entries.
-        limit(&mut rw, "rw-node", 'd', with_stacks(64));
+        rw.limit_memory("rw-node", 'd', with_stacks(64));
         rw.start().await;
         let status = rw.status().await;
         assert_eq!((status.entries, status.data_bytes), (2, LARGE as u64 + 1));
@@ -43,11 +45,10 @@ async fn a_full_node_restarts_under_its_limit_and_explains_a_lower_one() {
 async fn memory_freed_after_a_restart_can_be_filled_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(144));
+    rw.limit_memory("rw-node", 'd', with_stacks(144));
     rw.start().await;
     let count = fill(&rw, "before", 100_000, 2000).await;
-    rw.kill();
-    rw.start().await;
+    rw.restart().await;
     truncate(&rw, "before", count).await;
     assert!(fill(&rw, "after", 100_000, 2000).await >= count - 2);
 }
@@ -61,8 +62,7 @@ async fn a_large_recovery_keeps_no_unused_memory() {
     rw.start().await;
     let empty = rw.memory_bytes();
     assert_eq!(fill(&rw, "a", 64 << 10, COUNT).await, COUNT);
-    rw.kill();
-    rw.start().await;
+    rw.restart().await;
     let (data, full) = (rw.status().await.data_bytes, rw.memory_bytes());
     assert_eq!(data, 110 * MIB);
     assert!(full - empty < data + data / 5, "{} MiB more than when empty", (full - empty) / MIB);

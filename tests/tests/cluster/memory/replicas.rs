@@ -6,10 +6,11 @@ use headwater_protocol::Consistency;
 use headwater_protocol::status::ProblemKind::ReplicaTooSmall;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::assert_rejected_as_behind;
+use headwater_tests::internal::{
+    NodeExt, cli, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
+};
 
 use super::*;
-use crate::degraded::{cleared, headwater, shown};
-use crate::http::{get, http_address};
 
 async fn caught_up(ro: &Node, rw: &Node) {
     let visible = rw.status().await.positions.visible;
@@ -17,11 +18,11 @@ async fn caught_up(ro: &Node, rw: &Node) {
 }
 
 async fn assert_too_small(ro: &Node) {
-    shown(ro, ReplicaTooSmall).await;
+    until_shown(ro, ReplicaTooSmall).await;
     ro.logged("the data does not fit in memory; replication stopped").await;
-    let (connection, shard) = (connect(ro).await, name("s"));
+    let (connection, shard) = (ro.direct().await, name("s"));
     assert_rejected_as_behind(connection.head(&shard, Consistency::Strong, Duration::from_millis(100))).await;
-    let (code, why) = get(&http_address(ro).await, "/readyz", "").await;
+    let (code, why) = http_get(&ro.http_address().await, "/readyz", "").await;
     assert!(code == 503 && why.contains("memory"), "{code} {why}");
 }
 
@@ -31,19 +32,18 @@ async fn a_small_ro_reports_its_quota_until_it_has_more_memory() {
     let mut rw = rw(dir.path());
     rw.start().await;
     let mut ro = ro(dir.path(), &rw);
-    limit(&mut ro, "ro-node", 'd', with_stacks(80));
+    ro.limit_memory("ro-node", 'd', with_stacks(80));
     ro.start().await;
     ro.attached().await;
     assert_eq!(fill(&rw, "s", LARGE, 360).await, 360);
     assert_too_small(&ro).await;
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     assert_too_small(&ro).await;
     ro.kill();
-    limit(&mut ro, "ro-node", 'd', with_stacks(240));
+    ro.limit_memory("ro-node", 'd', with_stacks(240));
     ro.start().await;
     caught_up(&ro, &rw).await;
-    cleared(&ro, ReplicaTooSmall).await;
+    until_cleared(&ro, ReplicaTooSmall).await;
 }
 
 /// Its log may hold the only copy of acknowledged writes.
@@ -58,7 +58,7 @@ async fn a_small_ro_can_be_promoted_and_then_truncated() {
     assert_eq!(fill(&rw, "s", LARGE, 5).await, 5);
     assert_too_small(&ro).await;
     rw.kill();
-    assert_eq!(headwater(&ro, &["promote", "--force"]).await.0, 0);
+    cli("promote --force").nodes(ro.address()).run().await.expect_code(0);
     assert_eq!(ro.until("it is the RW", |status| status.role == Role::Rw).await.entries, 5);
     assert_eq!(fill(&ro, "more", 1, 1).await, 0);
     truncate(&ro, "s", 5).await;
@@ -69,10 +69,10 @@ async fn a_small_ro_can_be_promoted_and_then_truncated() {
 async fn equal_nodes_survive_a_rebuild_and_a_switchover_at_the_quota() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(160));
+    rw.limit_memory("rw-node", 'd', with_stacks(160));
     rw.set("checkpoint-bytes", "1MiB").set("log-keep-bytes", "0").start().await;
     let mut ro = ro(dir.path(), &rw);
-    limit(&mut ro, "ro-node", 'd', with_stacks(160));
+    ro.limit_memory("ro-node", 'd', with_stacks(160));
     ro.start().await;
     let count = fill(&rw, "z", LARGE, 1000).await;
     caught_up(&ro, &rw).await;
@@ -103,7 +103,7 @@ async fn equal_nodes_survive_a_rebuild_and_a_switchover_at_the_quota() {
     assert!(ro.log().contains("dropping the state to load a checkpoint"));
 
     let entries = rw.status().await.entries;
-    assert_eq!(headwater(&rw, &["switchover", "--to", ro.address()]).await.0, 0);
+    cli(&["switchover", "--to", ro.address()]).nodes(rw.address()).run().await.expect_code(0);
     rw.attached().await;
     assert_eq!((rw.status().await.entries, ro.status().await.entries), (entries, entries));
     assert_eq!(fill(&ro, "more", LARGE, 1).await, 0);

@@ -2,6 +2,7 @@
 
 use futures_util::SinkExt;
 use futures_util::future::join_all;
+use headwater_tests::internal::{NodeExt, shard as name, with_stacks};
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
@@ -11,7 +12,7 @@ use super::*;
 
 async fn limited(dir: &Path, mib: u64, entry_bytes_max: &str) -> Node {
     let mut rw = rw(dir);
-    limit(&mut rw, "rw-node", 'd', with_stacks(mib));
+    rw.limit_memory("rw-node", 'd', with_stacks(mib));
     rw.set("ring-bytes", "64MiB").set("segment-bytes", "64MiB").set("entry-bytes-max", entry_bytes_max);
     rw.set("pg-listen", "127.0.0.1:0").start().await;
     rw
@@ -19,7 +20,7 @@ async fn limited(dir: &Path, mib: u64, entry_bytes_max: &str) -> Node {
 
 /// A session, and the task that returns the error with which the node ends it.
 async fn session(node: &Node) -> (Client, JoinHandle<Result<(), Error>>) {
-    let url = format!("postgres://me@{}/any", node.status().await.doors.pg.unwrap());
+    let url = format!("postgres://me@{}/any", node.pg_address().await);
     let (client, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
     (client, tokio::spawn(connection))
 }
@@ -201,7 +202,7 @@ async fn concurrent_drops_of_empty_tables_are_charged_while_they_run() {
     let schema = "s".repeat(63);
     let tables = Vec::from_iter((0..1500).map(|number| (&schema, format!("t{number:062}"))));
     let catalog = serde_json::json!({ "schemas": [schema], "tables": tables }).to_string();
-    connect(&rw).await.compare_and_set(&name("@pg/tables"), None, catalog.into(), PATIENCE).await.unwrap();
+    rw.direct().await.compare_and_set(&name("@pg/tables"), None, catalog.into(), PATIENCE).await.unwrap();
     run_concurrently(&rw, 100, &format!("DROP SCHEMA {schema} CASCADE")).await;
 }
 

@@ -5,14 +5,12 @@ use std::fs;
 use futures_util::future::join_all;
 use headwater_client::{Consistency, FeedStart};
 use headwater_protocol::request::Request;
+use headwater_tests::internal::{Http, NodeExt, connect_sql, seqno, shard as name, with_stacks};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::clients::paused;
 use super::http_api::limited_rw;
 use super::*;
-use crate::feed::on;
-use crate::http::http_address;
-use crate::http_api::support::Http;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_large_entry_reaches_every_stream() {
@@ -21,14 +19,14 @@ async fn one_large_entry_reaches_every_stream() {
     let rw = limited_rw(dir.path()).await;
     let (mut streams, mut watches) = (Vec::new(), Vec::new());
     for path in ["/feed", "/watch/a"].repeat(40) {
-        let mut stream = Http::to(&rw).await.stream(path).await;
+        let mut stream = rw.http().await.stream(path).await;
         stream.event("caught-up").await;
         streams.push(stream);
         // Unlike a client's watch, this one does not reconnect.
-        watches.push(connect(&rw).await.watch(&name("a"), Seqno::ZERO).await.unwrap());
+        watches.push(rw.direct().await.watch(&name("a"), Seqno::ZERO).await.unwrap());
     }
     assert!(memory(&rw).await.client_budget_bytes < (streams.len() * BYTES) as u64);
-    Http::to(&rw).await.call("POST /shards/a", vec![b'x'; BYTES]).await.ok();
+    rw.http().await.call("POST /shards/a", vec![b'x'; BYTES]).await.ok();
     join_all(streams.iter_mut().map(async |stream| {
         let event = loop {
             match stream.next().await.unwrap() {
@@ -51,17 +49,16 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
-    limit(&mut rw, "rw-node", 'd', with_stacks(128));
+    rw.limit_memory("rw-node", 'd', with_stacks(128));
     rw.set("http-api", "on").set("pg-listen", "127.0.0.1:0").start().await;
     // In JSON, each of these bytes takes six.
     fill(&rw, "largest", BYTES, 1).await;
-    let (address, native, mut http) = (http_address(&rw).await, connect(&rw).await, Http::to(&rw).await);
+    let (address, native, mut http) = (rw.http_address().await, rw.direct().await, rw.http().await);
     http.get("/shards").await.ok();
-    let mut feed = Http::to(&rw).await.stream("/feed?prefix=none&follow=false").await;
+    let mut feed = rw.http().await.stream("/feed?prefix=none&follow=false").await;
     while feed.next().await.is_some() {}
-    let url = format!("postgres://me@{}/any", rw.status().await.doors.pg.unwrap());
-    let (sql, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let url = format!("postgres://me@{}/any", rw.pg_address().await);
+    let sql = connect_sql(&url.parse().unwrap()).await.unwrap();
 
     let mut idle = Vec::new();
     loop {
@@ -107,7 +104,7 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
 
 /// Opens native and HTTP watches of the shard `log` that stop reading. The node may refuse some.
 async fn stall(node: &Node, pairs: usize) -> Vec<(TcpStream, Http)> {
-    let (address, mut stalled) = (http_address(node).await, Vec::new());
+    let (address, mut stalled) = (node.http_address().await, Vec::new());
     for _ in 0..pairs {
         let native = paused(node, Request::Watch { shard: name("log"), from: Seqno::ZERO }).await;
         let mut http = Http::at(&address).await;
@@ -133,7 +130,7 @@ async fn the_send_queues_of_stalled_streams_are_capped() {
     let rw = limited_rw(dir.path()).await;
     fill(&rw, "log", 16 << 10, 400).await;
     let (native, http) = stall(&rw, 1).await.remove(0);
-    assert_eq!(crate::feed::read(&on(&rw).await, "log", FeedStart::Beginning).await.len(), 400);
+    assert_eq!(crate::fixtures::feed::read(&rw.reader().await, "log", FeedStart::Beginning).await.len(), 400);
     for socket in [&native, http.socket.get_ref()] {
         let bytes =
             eventually("it is blocked", async || Some(unsent(socket)).filter(|bytes| *bytes > 0)).await;
@@ -150,7 +147,7 @@ async fn an_ro_in_a_cgroup_survives_stalled_streams() {
     let mut rw = rw(dir.path());
     rw.set("lease", "10s").start().await;
     let mut ro = ro(dir.path(), &rw);
-    limit(&mut ro, "ro-node", 'c', 0);
+    ro.limit_memory("ro-node", 'c', 0);
     // Files in a tmpfs would count toward the limit.
     ro.set_variable("CGROUP", &cgroup).set("data-dir", "none").set("http-api", "on").start().await;
     assert!(memory(&ro).await.quota_source.contains("cgroup"));
@@ -158,7 +155,7 @@ async fn an_ro_in_a_cgroup_survives_stalled_streams() {
     let _stalled = stall(&ro, 50).await;
     let count = memory(&ro).await.quota_bytes / 4 * 3 / LARGE as u64;
     fill(&rw, "data", LARGE, count).await;
-    let head = on(&ro).await.head(&name("data"), Consistency::Strong).await.unwrap();
+    let head = ro.reader().await.head(&name("data"), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().seqno, seqno(count - 1));
     let read = |file| fs::read_to_string(cgroup.join(file)).unwrap();
     assert!(read("memory.events").contains("oom 0\n"), "{}", read("memory.events"));

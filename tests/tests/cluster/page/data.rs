@@ -4,13 +4,14 @@ use headwater_client::{Commit, Outcome};
 use headwater_protocol::Seqno;
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node, free_port};
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::promotion::hand_over;
 
-use super::{API, assert_fits_a_phone, client, page, shard, until_headline, with_user};
-use crate::http::http_address;
+use super::{API, assert_fits_a_phone, page, until_headline, with_user};
 
 async fn commit(node: &Node, commit: Commit) {
-    let outcome = client(node).await.commit(&commit).await;
+    let outcome = node.unrecorded_client().await.commit(&commit).await;
     assert!(matches!(outcome, Ok(Outcome::Committed { .. })), "{outcome:?}");
 }
 
@@ -121,8 +122,7 @@ async fn names_and_data_stay_text() {
 async fn the_feed_resumes_and_shows_gaps() {
     let address = format!("127.0.0.1:{}", free_port());
     let mut cluster =
-        Cluster::start(&[("http-listen", &address), ("http-api", "on"), crate::feed::STATE_ONLY], &["tcp"])
-            .await;
+        Cluster::start(&[("http-listen", &address), ("http-api", "on"), STATE_ONLY], &["tcp"]).await;
     let browser = &mut page(&cluster.rw).await;
     click(browser, "#data summary", "No shards").await;
     click(browser, "#open-feed", "Live").await;
@@ -159,7 +159,7 @@ async fn a_user_sees_only_its_prefix() {
     let dir = tempfile::tempdir().unwrap();
     let (node, credentials) = with_user(dir.path(), "reader").await;
     append(&node, ["other/1", "own/1"]).await;
-    let browser = &mut Browser::open(&format!("http://{credentials}@{}/", http_address(&node).await));
+    let browser = &mut Browser::open(&format!("http://{credentials}@{}/", node.http_address().await));
     click(browser, "#data summary", "Page 1").await;
     assert_eq!(column(browser, "shards", 0), ["own/1"]);
     click(browser, "#shards button", "Seqnos 0 to 0.").await;

@@ -6,12 +6,11 @@ use std::process::{Child, Command, Stdio};
 
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, eventually, free_port};
+use headwater_tests::internal::{Http, NodeExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::API;
-use crate::http::http_address;
-use crate::http_api::support::Http;
 
 struct Nginx(Child);
 
@@ -80,7 +79,7 @@ async fn an_event_source_that_is_opened_in_an_outage_delivers_the_pages_write() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_that_nginx_resends_takes_effect_once() {
     let (cluster, dir) = (Cluster::start(&API, &[]).await, tempfile::tempdir().unwrap());
-    let (node, lossy) = (http_address(&cluster.rw).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let (node, lossy) = (cluster.rw.http_address().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let (_nginx, port) = nginx(dir.path(), [&lossy.local_addr().unwrap().to_string(), &node, &node]).await;
     let mut http = Http::at(&format!("127.0.0.1:{port}")).await;
     http.send("PUT /shards/a | Host: localhost | If-None-Match: *", "!").await;

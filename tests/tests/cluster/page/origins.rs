@@ -5,33 +5,17 @@ use std::sync::{Arc, Mutex};
 
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::{NodeExt, Relay};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use super::{API, with_user};
-use crate::http::http_address;
 
 /// The requests of `attempts.js`.
 const WAYS: [&str; 5] = ["form", "no-cors", "events", "fetch", "script"];
 
 /// Each request to the node, with the status of its response.
 type Exchanges = Arc<Mutex<Vec<(String, u16)>>>;
-
-/// Serves a loopback port until the test ends.
-async fn listen<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> u16
-where
-    F: Future<Output = io::Result<()>> + Send + 'static,
-{
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        loop {
-            let (stream, _) = listener.accept().await.unwrap();
-            tokio::spawn(serve(stream));
-        }
-    });
-    port
-}
 
 async fn empty_page(mut browser: TcpStream) -> io::Result<()> {
     let mut lines = BufReader::new(&mut browser).lines();
@@ -62,30 +46,30 @@ async fn relay(mut browser: TcpStream, node: String, exchanges: Exchanges) -> io
     }
 }
 
-/// A browser that reaches the node on `port`.
+/// A browser that reaches the node through `relay`.
 struct Visitor {
     browser: Browser,
-    port: u16,
+    relay: Relay,
     exchanges: Exchanges,
     credentials: Option<String>,
 }
 
 impl Visitor {
     async fn new(node: &Node, credentials: Option<String>) -> Visitor {
-        let (address, exchanges) = (http_address(node).await, Exchanges::default());
+        let (address, exchanges) = (node.http_address().await, Exchanges::default());
         let record = exchanges.clone();
-        let port = listen(move |browser| relay(browser, address.clone(), record.clone())).await;
-        Visitor { browser: Browser::open("about:blank"), port, exchanges, credentials }
+        let relay = Relay::serve(move |browser| relay(browser, address.clone(), record.clone())).await;
+        Visitor { browser: Browser::open("about:blank"), relay, exchanges, credentials }
     }
 
     /// Runs `attempts.js` in a page from `page_port`. Returns the reads that succeeded, and the statuses of [`WAYS`].
     fn attempt(&mut self, host: &str, page_port: u16) -> (String, [u16; 5]) {
         if let Some(credentials) = &self.credentials {
-            self.browser.navigate(&format!("http://{credentials}@{host}:{}/", self.port));
+            self.browser.navigate(&format!("http://{credentials}@{host}:{}/", self.relay.port()));
         }
         // Unlike the status page, this path has no content security policy that would stop the requests.
         self.browser.navigate(&format!("http://{host}:{page_port}/livez"));
-        let script = format!("({})('http://{host}:{}/v1')", include_str!("attempts.js"), self.port);
+        let script = format!("({})('http://{host}:{}/v1')", include_str!("attempts.js"), self.relay.port());
         let reads = self.browser.eval(&script).as_str().unwrap().into();
         let exchanges = std::mem::take(&mut *self.exchanges.lock().unwrap());
         let statuses = WAYS.map(|way| {
@@ -99,15 +83,15 @@ impl Visitor {
     }
 
     async fn assert_only_the_same_origin_passes(&mut self, node: &Node) {
-        let foreign = listen(empty_page).await;
-        assert_eq!(self.attempt("127.0.0.1", foreign), (String::new(), [403; 5]));
+        let foreign = Relay::serve(empty_page).await;
+        assert_eq!(self.attempt("127.0.0.1", foreign.port()), (String::new(), [403; 5]));
         // Without `Sec-Fetch-Site`, the node cannot recognize a script's request. The browser withholds the response.
-        assert_eq!(self.attempt("node.test", foreign), (String::new(), [403, 403, 403, 403, 200]));
+        assert_eq!(self.attempt("node.test", foreign.port()), (String::new(), [403, 403, 403, 403, 200]));
         assert_eq!(node.status().await.entries, 0);
 
         // The control: the same requests work from the node's origin, although no response runs as a script.
         for host in ["127.0.0.1", "node.test"] {
-            assert_eq!(self.attempt(host, self.port), ("events,fetch".into(), [200; 5]));
+            assert_eq!(self.attempt(host, self.relay.port()), ("events,fetch".into(), [200; 5]));
         }
         assert_eq!(node.status().await.entries, 4);
     }
@@ -118,7 +102,7 @@ async fn foreign_pages_and_names_are_refused_without_authentication() {
     let cluster = Cluster::start(&[API[0], API[1], ("http-hosts", "node.test")], &[]).await;
     let mut visitor = Visitor::new(&cluster.rw, None).await;
     // After DNS rebinding, the page and the node have the same origin.
-    assert_eq!(visitor.attempt("foreign.test", visitor.port), (String::new(), [403; 5]));
+    assert_eq!(visitor.attempt("foreign.test", visitor.relay.port()), (String::new(), [403; 5]));
     visitor.assert_only_the_same_origin_passes(&cluster.rw).await;
 }
 
@@ -131,19 +115,20 @@ async fn a_foreign_page_cannot_use_cached_credentials() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_of_an_allowed_origin_reads_and_writes_with_credentials() {
-    let (dir, page) = (tempfile::tempdir().unwrap(), listen(empty_page).await);
+    let (dir, page) = (tempfile::tempdir().unwrap(), Relay::serve(empty_page).await);
     let (mut node, credentials) = with_user(dir.path(), "writer").await;
     node.kill();
-    node.set("http-origins", format!("http://127.0.0.1:{page}")).start().await;
+    node.set("http-origins", format!("http://{}", page.address())).start().await;
     let mut visitor = Visitor::new(&node, Some(credentials.clone())).await;
-    assert_eq!(visitor.attempt("127.0.0.1", listen(empty_page).await), (String::new(), [403; 5]));
-    assert_eq!(visitor.attempt("127.0.0.1", page).0, "events,fetch");
+    let other_page = Relay::serve(empty_page).await;
+    assert_eq!(visitor.attempt("127.0.0.1", other_page.port()), (String::new(), [403; 5]));
+    assert_eq!(visitor.attempt("127.0.0.1", page.port()).0, "events,fetch");
     // This needs a preflight, which has no credentials.
     let put = format!(
         "fetch('http://127.0.0.1:{}/v1/shards/own/a', {{
            method: 'PUT', headers: {{ 'If-None-Match': '*', Authorization: 'Bearer {credentials}' }},
          }}).then(response => response.headers.get('ETag'))",
-        visitor.port
+        visitor.relay.port()
     );
     assert_eq!(visitor.browser.eval(&put), "\"0\"");
 }

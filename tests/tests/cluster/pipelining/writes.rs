@@ -1,8 +1,10 @@
 //! Writes that arrive together share a wait, and each still gets its own result when the disk fails them.
 
+use headwater_tests::internal::append_numbered;
+use headwater_tests::internal::threads::{Trace, named};
+
 use super::*;
-use crate::disk::small_disk;
-use crate::threads::{Trace, named};
+use crate::fixtures::disk::small_disk;
 
 const DATA: Bytes = Bytes::from_static(&[7; 1000]);
 
@@ -31,7 +33,7 @@ fn is_committed(response: &Response) -> bool {
 async fn w8_a_stalled_flush_fails_only_the_writes_whose_deadlines_pass() {
     // In this commit mode, only the flusher flushes.
     let cluster = Cluster::start(&[("commit", "received:1"), ("lease", "60s")], &["tcp"]).await;
-    append(&cluster.rw, "a", 0).await;
+    append_numbered(&cluster.rw, "a", 0).await;
     let flusher = named(cluster.rw.pid(), &["wal-flush"]);
     let Some(stall) = Trace::attach(&flusher, "inject=fdatasync:delay_enter=600s").await else { return };
     let mut writes = create(&cluster.rw, "s", [[1000; 20], [LONG_MS; 20]].as_flattened()).await;
@@ -73,5 +75,5 @@ async fn w5_a_full_disk_keeps_exactly_the_acknowledged_writes() {
         let acknowledged = Vec::from_iter(batch.iter().map(is_committed));
         assert_eq!(exist(&cluster.rw, &index.to_string(), WRITES).await, acknowledged, "{batch:?}");
     }
-    append(&cluster.rw, "a", 0).await;
+    append_numbered(&cluster.rw, "a", 0).await;
 }

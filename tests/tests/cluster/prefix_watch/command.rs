@@ -1,49 +1,36 @@
 //! `headwater watch --prefix` and its cursor file.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, ChildStdout};
 
-use rustix::process::{Pid, Signal, kill_process};
+use headwater_tests::internal::{ClusterExt, NodeExt, Process, committed, shard as name};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::commits::support::{cli, command};
 
-struct Watcher {
-    child: Child,
-    reader: BufReader<ChildStdout>,
-}
+/// A running `headwater watch`.
+struct Watcher(Process);
 
 impl Watcher {
     fn start(cluster: &Cluster, args: &str) -> Watcher {
-        let args = format!("watch --prefix p --cursor cursor.json {args}");
-        let mut command = command(cluster.rw.address(), args.trim());
-        let mut child = command.current_dir(cluster.dir.path()).spawn().unwrap();
-        Watcher { reader: BufReader::new(child.stdout.take().unwrap()), child }
+        let watch = cluster.rw.cli("watch --prefix p --cursor cursor.json").args(args);
+        Watcher(watch.with_json().dir(&cluster.dir).spawn())
     }
 
     fn line(&mut self) -> Value {
-        serde_json::from_str(&(&mut self.reader).lines().next().unwrap().unwrap()).unwrap()
+        self.0.json_line().unwrap()
     }
 
     fn terminate(&mut self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        assert_eq!(self.child.wait().unwrap().code(), Some(130));
-    }
-}
-
-impl Drop for Watcher {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.0.signal(Signal::TERM);
+        assert_eq!(self.0.exit_code(), 130);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_resumes_from_its_cursor_file() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (client(&cluster).await, name("p1"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("p1"));
     client.append(&shard, "before".into()).await.unwrap();
     // As an earlier `--existing` leaves it if it reaches no node. It must not override this command's start.
     let file = cluster.dir.path().join("cursor.json");
@@ -54,7 +41,7 @@ async fn the_command_resumes_from_its_cursor_file() {
     // As an editor may save it.
     fs::write(&file, format!("\u{feff}{}", fs::read_to_string(&file).unwrap())).unwrap();
     let (_, lsn) = client.append(&shard, "one".into()).await.unwrap();
-    let time = &cli(cluster.rw.address(), "head p1").await.1["entry"]["time"];
+    let time = &cluster.rw.cli("head p1").json().await.1["entry"]["time"];
     let mut watcher = Watcher::start(&cluster, "");
     assert_eq!(
         watcher.line(),
@@ -65,7 +52,7 @@ async fn the_command_resumes_from_its_cursor_file() {
     committed(&client, Commit::new().append(&shard, "two").delete(&shard)).await;
     let mut watcher = Watcher::start(&cluster, "");
     assert_eq!(watcher.line()["error"]["code"], "gap");
-    assert_eq!(watcher.child.wait().unwrap().code(), Some(1));
+    assert_eq!(watcher.0.exit_code(), 1);
     let mut watcher = Watcher::start(&cluster, "--skip-gaps");
     let gap = json!({ "event": "gap", "shard": "p1", "first": 2, "last": 2, "maybe_unwritten": false });
     assert_eq!(
@@ -75,9 +62,9 @@ async fn the_command_resumes_from_its_cursor_file() {
     watcher.terminate();
 
     let other_prefix = format!("watch --prefix q --cursor {}", file.display());
-    assert_eq!(cli(cluster.rw.address(), &other_prefix).await.0, 2);
+    assert_eq!(cluster.rw.cli(&other_prefix).json().await.0, 2);
     fs::write(&file, "notes").unwrap();
-    assert_eq!(cli(cluster.rw.address(), &other_prefix).await.0, 2);
+    assert_eq!(cluster.rw.cli(&other_prefix).json().await.0, 2);
     assert_eq!(fs::read_to_string(file).unwrap(), "notes");
 }
 
@@ -85,10 +72,10 @@ async fn the_command_resumes_from_its_cursor_file() {
 async fn an_entry_that_a_stalled_reader_did_not_get_is_printed_again() {
     let cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
     // More than a pipe holds.
-    client(&cluster).await.append(&name("p1"), vec![b'x'; 512 << 10].into()).await.unwrap();
+    cluster.unrecorded_client().await.append(&name("p1"), vec![b'x'; 512 << 10].into()).await.unwrap();
     let mut watcher = Watcher::start(&cluster, "--existing");
     // The line has begun to arrive, and nothing reads the rest.
-    assert!(!watcher.reader.fill_buf().unwrap().is_empty());
+    watcher.0.wait_for_output();
     watcher.terminate();
     assert_eq!(Watcher::start(&cluster, "--existing").line()["seqno"], 0);
 }

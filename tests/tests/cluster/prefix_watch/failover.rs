@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use headwater_client::{Client, CommitMode, Options, Promotion, ReadFrom};
 use headwater_tests::cluster::connect;
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, options_at, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
-use crate::commits::support::options;
 
 /// Appends two entries to each of two shards, in `count` commits.
 async fn write_pairs(client: &Client, count: usize) {
@@ -36,7 +36,7 @@ async fn read_pairs(watch: &mut PrefixWatch, delivered: &mut [u64; 2], goal: u64
 #[tokio::test(flavor = "multi_thread")]
 async fn no_entry_is_missed_or_repeated_across_a_kill_a_freeze_and_a_promotion() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let (mut watch, mut delivered) = (client.watch_prefix(PrefixCursor::new("")), [0; 2]);
     tokio::join!(write_pairs(&client, 50), read_pairs(&mut watch, &mut delivered, 100));
 
@@ -52,7 +52,7 @@ async fn no_entry_is_missed_or_repeated_across_a_kill_a_freeze_and_a_promotion()
     write_pairs(&client.with_commit(CommitMode::Flushed(1)), 1).await;
     cluster.rw.pause();
     client.promote(&Promotion { rw_is_fenced: true, ..Promotion::default() }).await.unwrap();
-    let promoted = connect(options(cluster.ros[0].address())).await;
+    let promoted = cluster.ros[0].unrecorded_client().await;
     tokio::join!(write_pairs(&promoted, 10), read_pairs(&mut watch, &mut delivered, 222));
 }
 
@@ -61,8 +61,9 @@ async fn a_lagging_node_repeats_nothing_and_completes_no_earlier_state() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let proxy = Proxy::start(cluster.rw.address()).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let on =
-        |address| connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options(address) });
+    let on = |address| {
+        connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options_at(address) })
+    };
     let (rw, ro) = (on(cluster.rw.address()).await, on(cluster.ros[0].address()).await);
     write_pairs(&rw.with_commit(CommitMode::Applied(1)), 1).await;
     proxy.set(Mode::Held);
@@ -83,7 +84,7 @@ async fn a_lagging_node_repeats_nothing_and_completes_no_earlier_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_ends_only_the_watches_that_passed_a_lost_change() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     let shards @ [_, lost, replaced, undeleted] = &["intact", "lost", "replaced", "undeleted"].map(name);
     let first = shards.iter().fold(Commit::new(), |commit, shard| commit.append(shard, "x"));
     committed(&client.with_commit(CommitMode::Flushed(1)), first).await;
@@ -101,7 +102,7 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_change() {
     cluster.rw.kill();
     cluster.ros[0].start().await;
     client.promote(&Promotion::default()).await.unwrap();
-    let client = connect(options(cluster.ros[0].address())).await;
+    let client = cluster.ros[0].unrecorded_client().await;
     committed(&client, Commit::new().append(&shards[0], "new").append(replaced, "new")).await;
     let [mut intact, changed @ ..] = cursors.map(|cursor| client.watch_prefix(cursor));
     assert_eq!(until_complete(&mut intact).await, ["intact 1"]);
@@ -119,12 +120,12 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_change() {
 async fn e6_a_cursor_does_not_resume_after_a_rollback_that_repeats_its_lsns() {
     let mut cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
     cluster.history().waive("the test rolls the log back");
-    let (client, backup) = (client(&cluster).await, cluster.dir.path().join("backup"));
+    let (client, backup) = (cluster.unrecorded_client().await, cluster.dir.path().join("backup"));
     committed(&client, (0..1000).fold(Commit::new(), |commit, _| commit.append(&name("z"), "x"))).await;
     cluster.rw.kill();
     headwater_harness::files::copy_all(&cluster.rw.data_dir(), &backup).unwrap();
     cluster.rw.start().await;
-    let lsn = committed(&self::client(&cluster).await, Commit::new().append(&name("a"), "same")).await;
+    let lsn = committed(&cluster.unrecorded_client().await, Commit::new().append(&name("a"), "same")).await;
     let mut watch = client.watch_prefix(PrefixCursor::new(""));
     assert_eq!(until_complete(&mut watch).await.len(), 1001);
     let cursor = stored(&watch);
@@ -134,7 +135,7 @@ async fn e6_a_cursor_does_not_resume_after_a_rollback_that_repeats_its_lsns() {
     std::fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
     std::fs::rename(backup, cluster.rw.data_dir()).unwrap();
     cluster.rw.start().await;
-    let client = self::client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     assert_eq!(committed(&client, Commit::new().append(&name("a"), "size")).await, lsn);
     let result = next(&mut client.watch_prefix(cursor)).await;
     assert!(

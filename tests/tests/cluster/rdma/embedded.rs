@@ -11,12 +11,11 @@ use headwater_harness::application::{PROGRAM, until_local};
 use headwater_protocol::Served;
 use headwater_protocol::replication::ReplicationPosition;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, rdma_addresses};
+use headwater_tests::internal::{NodeExt, shard, threads};
 use headwater_tests::promotion::promote;
 
-use crate::busy_poll::assert_polls;
-use crate::embedded::{assert_local, assert_local_from_threads, options, over, start};
-use crate::support::shard;
-use crate::threads;
+use crate::fixtures::embedded::{assert_local, assert_local_from_threads, over, start};
+use crate::fixtures::polling::assert_polls;
 
 fn verbs() -> ReplicaOptions {
     let mut verbs = over(Choice::Verbs);
@@ -46,9 +45,9 @@ async fn an_unchanged_shard_takes_one_round_trip_on_the_reading_thread() {
     // An emulated device can take longer than the default of 100 µs.
     let mut patient = verbs();
     patient.busy_poll = Duration::from_millis(10);
-    let replica = Replica::open(options(&cluster.rw), patient.clone()).await.unwrap();
+    let replica = Replica::open(cluster.rw.options(), patient.clone()).await.unwrap();
     let blocking =
-        tokio::task::block_in_place(|| blocking::Replica::open(options(&cluster.rw), patient).unwrap());
+        tokio::task::block_in_place(|| blocking::Replica::open(cluster.rw.options(), patient).unwrap());
     let shippers = threads::named(cluster.rw.pid(), &["ship-embedded"]);
     let Some(_stalled) = threads::Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {
         return;
@@ -74,7 +73,7 @@ async fn an_unchanged_shard_takes_one_round_trip_on_the_reading_thread() {
 async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
     let ((cluster, _), mut polling) = (start(&[("busy-poll", "1s")]).await, verbs());
     polling.busy_poll = Duration::from_secs(1);
-    let replica = Replica::open(options(&cluster.rw), polling).await.unwrap();
+    let replica = Replica::open(cluster.rw.options(), polling).await.unwrap();
     let names = ["ship-embedded", "wake-embedded", "headwater-follo", "rdma-verbs"];
     let threads = [cluster.rw.pid(), process::id()].map(|pid| threads::named(pid, &names)).concat();
     assert_eq!(threads.len(), 5);
@@ -88,7 +87,7 @@ async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
 async fn the_rw_charges_a_link_for_its_six_files() {
     // Two links fit, with the second one's first handshake.
     let cluster = Cluster::start(&[("lease", "30s"), ("connections-max", "20")], &[]).await;
-    let mut peer = crate::embedded::peer(&cluster.rw).await;
+    let mut peer = crate::fixtures::embedded::peer(&cluster.rw).await;
     peer.rdma = verbs().rdma;
     let mut attach = || {
         peer.hello.node = uuid::Uuid::new_v4();
@@ -115,7 +114,7 @@ async fn the_rw_charges_a_link_for_its_six_files() {
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn async_and_blocking_reads_are_local() {
     let ((cluster, writer), verbs) = (start(&[]).await, verbs());
-    let replica = Replica::open(options(&cluster.rw), verbs.clone()).await.unwrap();
+    let replica = Replica::open(cluster.rw.options(), verbs.clone()).await.unwrap();
     assert_local(&replica, &writer).await;
     assert!(threads::named(process::id(), &["rdma-events"]).is_empty(), "the events are the application's");
     // The fetch is one-sided.
@@ -123,7 +122,7 @@ async fn async_and_blocking_reads_are_local() {
     replica.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
     cluster.rw.resume();
     assert_eq!((&*replica.status().transport, replica.status().remote_reads), ("verbs", 0));
-    tokio::task::block_in_place(|| assert_local_from_threads(options(&cluster.rw), verbs));
+    tokio::task::block_in_place(|| assert_local_from_threads(cluster.rw.options(), verbs));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,5 +160,5 @@ async fn a_view_of_an_unchanged_prefix_needs_no_node() {
     // An emulated device can take longer than the default of 100 µs.
     let mut patient = verbs();
     patient.busy_poll = Duration::from_millis(200);
-    crate::views::assert_needs_no_node(patient).await;
+    crate::fixtures::views::assert_needs_no_node(patient).await;
 }

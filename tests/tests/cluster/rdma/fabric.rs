@@ -1,9 +1,9 @@
 //! The RDMA settings and device events, through the programs.
 
 use std::fs;
-use std::process::Command;
 
-use headwater_tests::cluster::{Cluster, program};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::cli;
 
 use super::{command, is_by};
 
@@ -11,9 +11,7 @@ use super::{command, is_by};
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn an_ro_connects_by_device_name_with_its_type_of_service_and_logs_device_events() {
     let cluster = Cluster::start(&[("lease", "2s"), ("rdma", "auto"), ("rdma-tos", "106")], &[]).await;
-    let doctor = ["doctor", "--json", "--nodes", cluster.rw.address()];
-    let report = Command::new(program("headwater")).args(doctor).output().unwrap();
-    let report = String::from_utf8(report.stdout).unwrap();
+    let report = cli("doctor --json").nodes(cluster.rw.address()).run().await.stdout;
     assert_eq!(report.matches("a fetch takes").count(), 3, "one probe for each transport: {report}");
     assert!(!cluster.rw.log().contains("type of service"), "a probe is no RO's link");
 

@@ -5,27 +5,27 @@ use std::time::Duration;
 use headwater_client::Promotion;
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::{NodeExt, append_numbered, assert_head};
 use headwater_tests::load::Load;
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::Mode;
 
 use super::failures::assert_no_stale_read;
-use super::{add_holder, append, assert_head, until_lease_read};
+use crate::fixtures::read_leases::{add_holder, until_lease_read};
 
 /// The restarted RW knows of no holder, and the grant is still valid. Only the epoch lease prevents a stale read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_holder_serves_no_stale_read_after_the_rw_restarts() {
     let (mut cluster, proxy) =
         Cluster::start_behind_proxy(&[("lease", "1s"), ("read-lease-duration", "10s")]).await;
-    append(&cluster.rw, "s", 0).await;
+    append_numbered(&cluster.rw, "s", 0).await;
     let holder = cluster.ro("holder", proxy.address(), "tcp");
     add_holder(&mut cluster, holder).await;
     assert_head(&cluster.ros[0], "s", 0).await;
 
     proxy.set(Mode::Held);
-    cluster.rw.kill();
-    cluster.rw.start().await;
-    append(&cluster.rw, "s", 1).await;
+    cluster.rw.restart().await;
+    append_numbered(&cluster.rw, "s", 1).await;
     assert_no_stale_read(&cluster.ros[0]).await;
 
     proxy.set(Mode::Open);

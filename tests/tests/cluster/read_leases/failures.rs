@@ -7,11 +7,11 @@ use headwater_protocol::Consistency::Strong;
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind};
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{NodeExt, append_numbered, assert_head, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
-use super::{
-    add_holder, append, assert_fetches, assert_head, cluster_with_holder, grants, shard, until_lease_read,
-};
+use super::{assert_fetches, cluster_with_holder};
+use crate::fixtures::read_leases::{add_holder, grants, until_lease_read};
 
 /// A holder whose link passes through two proxies, so that each end can see a different fault.
 struct Remote {
@@ -28,12 +28,10 @@ impl Remote {
         let leases = [("lease", "30s"), ("read-lease-duration", "2s")];
         let (mut cluster, rw_side) = Cluster::start_behind_proxy(&leases).await;
         let holder_side = Proxy::start(rw_side.address()).await;
-        append(&cluster.rw, "idle", 0).await;
-        append(&cluster.rw, "s", 0).await;
+        append_numbered(&cluster.rw, "idle", 0).await;
+        append_numbered(&cluster.rw, "s", 0).await;
         let mut holder = cluster.ro("holder", holder_side.address(), "tcp");
-        for (flag, value) in flags {
-            holder.set(flag, value);
-        }
+        holder.set_flags(flags);
         add_holder(&mut cluster, holder).await;
         assert_head(&cluster.ros[0], "s", 0).await;
         // The first of the link's two connections carries the log.
@@ -47,7 +45,7 @@ impl Remote {
 
     /// Commits entry 1 of `s`, which the holder cannot receive.
     async fn assert_write_waits_for_expiry(&self) {
-        append(&self.cluster.rw, "s", 1).await;
+        append_numbered(&self.cluster.rw, "s", 1).await;
         let grants = grants(&self.cluster.rw).await;
         assert!(grants.expirations > 0 && grants.holders.is_empty(), "{grants:?}");
     }
@@ -57,7 +55,7 @@ impl Remote {
         self.holder_side.set(Mode::Open);
         assert_head(self.holder(), "s", 1).await;
         until_lease_read(self.holder()).await;
-        append(&self.cluster.rw, "s", 2).await;
+        append_numbered(&self.cluster.rw, "s", 2).await;
         assert_head(self.holder(), "s", 2).await;
     }
 }
@@ -148,7 +146,7 @@ async fn a_holder_with_a_hung_disk_is_suspended_and_releases() {
         ("segment-bytes", "32MiB"),
     ];
     let mut cluster = Cluster::start(&flags, &[]).await;
-    append(&cluster.rw, "idle", 0).await;
+    append_numbered(&cluster.rw, "idle", 0).await;
     let mut holder = cluster.ro("holder", cluster.rw.address(), "tcp");
     let host = FaultyHost::of(&mut holder, cluster.dir.path());
     add_holder(&mut cluster, holder).await;
@@ -174,9 +172,8 @@ async fn a_holder_with_a_hung_disk_is_suspended_and_releases() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_releases_the_lease() {
     let mut cluster = cluster_with_holder().await;
-    cluster.ros[0].terminate();
-    assert!(cluster.ros[0].exited().await.success());
-    append(&cluster.rw, "s", 0).await;
+    cluster.ros[0].shut_down().await;
+    append_numbered(&cluster.rw, "s", 0).await;
     let grants = grants(&cluster.rw).await;
     assert_eq!((grants.expirations, grants.holders), (0, vec![]));
 }

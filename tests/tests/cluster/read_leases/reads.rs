@@ -6,12 +6,12 @@ use headwater_harness::delay::DelayProxy;
 use headwater_protocol::Consistency::{Eventual, Strong};
 use headwater_protocol::{CommitMode, Seqno};
 use headwater_tests::cluster::{Cluster, PATIENCE, lease_reads};
+use headwater_tests::internal::flags::LONG_LEASES;
+use headwater_tests::internal::{append_numbered, assert_head, shard};
 use headwater_tests::proxy::Mode;
 
-use super::{
-    LONG_LEASES, add_holder, append, assert_fetches, assert_head, assert_reads_without_fetch,
-    cluster_with_holder, grants, shard, until_lease_read,
-};
+use super::{assert_fetches, cluster_with_holder};
+use crate::fixtures::read_leases::{add_holder, assert_reads_without_fetch, grants, until_lease_read};
 
 /// A slow link: much longer than a flush or a client's request.
 const ROUND_TRIP: Duration = Duration::from_millis(30);
@@ -21,7 +21,7 @@ async fn a_holder_serves_heads_scans_and_listings_without_a_fetch() {
     let cluster = cluster_with_holder().await;
     let holder = &cluster.ros[0];
     for seqno in 0..5 {
-        let lsn = append(&cluster.rw, "s", seqno).await;
+        let lsn = append_numbered(&cluster.rw, "s", seqno).await;
         assert_reads_without_fetch(holder, "s", lsn).await;
     }
     assert!((1..=10_000).contains(&holder.report().await.read_lease.unwrap().remaining_ms));
@@ -47,14 +47,14 @@ async fn a_holder_sees_every_acknowledged_write_and_truncate() {
             let scan = reader.scan(&shard, Seqno::ZERO, limit, Strong, PATIENCE).await.unwrap();
             scan.entries.iter().map(|entry| entry.seqno.get()).collect()
         };
-        append(rw, name, 0).await;
+        append_numbered(rw, name, 0).await;
         assert!(reader.shards("", "", 10, Strong, PATIENCE).await.unwrap().names.contains(&shard));
         for seqno in 1..=2 {
-            append(rw, name, seqno).await;
+            append_numbered(rw, name, seqno).await;
             assert_head(holder, name, seqno).await;
         }
         for seqno in 3..=4 {
-            append(rw, name, seqno).await;
+            append_numbered(rw, name, seqno).await;
             assert_eq!(scan(10).await.last(), Some(&seqno));
         }
         for cut in [1, 4] {
@@ -74,7 +74,7 @@ async fn a_write_is_invisible_everywhere_until_the_holder_receives_it() {
     add_holder(&mut cluster, holder).await;
     cluster.add_ro("tcp").await;
     cluster.add_ro("shm").await;
-    let committed = append(&cluster.rw, "s", 0).await;
+    let committed = append_numbered(&cluster.rw, "s", 0).await;
     assert_reads_without_fetch(&cluster.ros[0], "s", committed).await;
 
     proxy.set(Mode::HeldOf(cluster.ros[0].pid()));
@@ -90,7 +90,7 @@ async fn a_write_is_invisible_everywhere_until_the_holder_receives_it() {
         }
         proxy.set(Mode::Open);
     };
-    tokio::join!(append(&cluster.rw, "s", 1), read_meanwhile);
+    tokio::join!(append_numbered(&cluster.rw, "s", 1), read_meanwhile);
     for node in cluster.nodes() {
         assert_head(node, "s", 1).await;
     }
@@ -105,9 +105,9 @@ async fn a_record_that_waits_for_missing_ros_does_not_block_reads() {
     let holder = cluster.ro("holder", cluster.rw.address(), "tcp");
     add_holder(&mut cluster, holder).await;
     for seqno in 0..=4 {
-        append(&cluster.rw, "s", seqno).await;
+        append_numbered(&cluster.rw, "s", seqno).await;
     }
-    let committed = append(&cluster.rw, "idle", 0).await;
+    let committed = append_numbered(&cluster.rw, "idle", 0).await;
     let writer = cluster.rw.client(PATIENCE).await.with_commit(CommitMode::Received(2));
     let write = tokio::spawn(async move { writer.append(&shard("s"), "pending".into()).await });
     let holder = &cluster.ros[0];
@@ -154,7 +154,7 @@ async fn commits_do_not_wait_for_renewals() {
     add_holder(&mut cluster, holder).await;
     let writes = async {
         for seqno in 0..100 {
-            append(&cluster.rw, "s", seqno).await;
+            append_numbered(&cluster.rw, "s", seqno).await;
         }
     };
     tokio::time::timeout(PATIENCE, writes).await.expect("commits stall");

@@ -2,13 +2,15 @@
 
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::{Cluster, Node};
+use headwater_tests::internal::{append_numbered, assert_head};
 
-use super::{append, assert_fetches, assert_head, grants};
+use super::assert_fetches;
+use crate::fixtures::read_leases::grants;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn read_leases_are_off_by_default() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    append(&cluster.rw, "s", 0).await;
+    append_numbered(&cluster.rw, "s", 0).await;
     assert_fetches(&cluster.ros[0], "s", 0).await;
     let lease = cluster.ros[0].report().await.read_lease.unwrap();
     assert_eq!((lease.state, lease.remaining_ms), (ReadLeaseState::Off, 0));
@@ -19,7 +21,7 @@ async fn read_leases_are_off_by_default() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_memory_link_needs_no_lease() {
     let cluster = Cluster::start_of_equals(&[("read-lease", "on")], &["shm"]).await;
-    append(&cluster.rw, "s", 0).await;
+    append_numbered(&cluster.rw, "s", 0).await;
     assert_head(&cluster.ros[0], "s", 0).await;
     cluster.ros[0].until_read_lease(ReadLeaseState::Unneeded).await;
     assert_eq!(grants(&cluster.rw).await.holders, []);

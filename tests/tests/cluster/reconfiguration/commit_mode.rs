@@ -7,22 +7,22 @@ use headwater_protocol::CommitMode;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 
-use super::{FIRST, during, fail, next_rw, start, stop, succeed, until_all_count};
-use crate::automatic_failover::append;
-use crate::support::{assert_equal, load, shard};
+use super::{FIRST, during, fail, next_rw, start};
+use crate::fixtures::failover::append;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f21_one_nodes_missing_or_weaker_setting_does_not_weaken_the_mode() {
     let mut cluster = Cluster::start(&[("commit", "flushed 1")], &["tcp", "tcp"]).await;
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     cluster.ros[1].set("commit", "local").start().await;
     cluster.all_attached().await;
-    until_all_count(&cluster).await;
+    cluster.until_all_count().await;
     for ro in 0..2 {
-        succeed(&cluster.rw, &format!("switchover --to ro{ro}")).await;
-        assert_eq!(succeed(&cluster.rw, "commit-mode").await["commit"], "flushed 1");
-        stop(&mut cluster.ros[ro]).await;
+        cluster.rw.cli(&format!("switchover --to ro{ro}")).expect_json(0).await;
+        assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
+        cluster.ros[ro].shut_down().await;
         cluster.ros[ro].start().await;
         assert_eq!(next_rw(cluster.nodes()).await.status().await.commit, Some(CommitMode::Flushed(1)));
     }
@@ -34,15 +34,15 @@ async fn f21_a_promotion_weakens_the_mode_only_if_no_member_is_silent() {
     for (is_silent, expected) in [(true, "flushed 1"), (false, "local")] {
         let mut cluster = start(&[("commit", "flushed 1")], 2).await;
         for ro in &mut cluster.ros {
-            stop(ro).await;
+            ro.shut_down().await;
             ro.set("commit", "local").start().await;
             ro.attached().await;
         }
         if is_silent {
-            stop(&mut cluster.ros[1]).await;
+            cluster.ros[1].shut_down().await;
         }
-        succeed(&cluster.rw, "switchover --to ro0").await;
-        assert_eq!(succeed(&cluster.ros[0], "commit-mode").await["commit"], expected);
+        cluster.rw.cli("switchover --to ro0").expect_json(0).await;
+        assert_eq!(cluster.ros[0].cli("commit-mode").expect_json(0).await["commit"], expected);
     }
 }
 
@@ -55,11 +55,11 @@ async fn f21_the_command_changes_the_mode_under_load_and_for_good() {
     }
     fail(&cluster.rw, "commit-mode flushed:3", "needs 4 voters").await;
     fail(&cluster.rw, "commit-mode flushed", "expected local").await;
-    let load = load(&cluster, 100).await;
+    let load = cluster.failover_load(100).await;
     for modes in ["local", "flushed 2", "flushed 1", "flushed 1"].windows(2) {
         load.writes(20).await;
         assert_eq!(
-            succeed(&cluster.rw, &format!("commit-mode {}", modes[1])).await["previous_commit"],
+            cluster.rw.cli(&format!("commit-mode {}", modes[1])).expect_json(0).await["previous_commit"],
             modes[0]
         );
     }
@@ -70,7 +70,7 @@ async fn f21_the_command_changes_the_mode_under_load_and_for_good() {
     cluster.rw.start().await;
     load.writes(20).await;
     load.stop().await.assert_linearizable();
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,7 +86,7 @@ async fn f21_only_local_can_be_set_while_a_member_is_absent() {
         .compare_and_set(&shard("pending"), None, "x".into(), Duration::from_millis(500))
         .await
         .unwrap_err();
-    succeed(&cluster.rw, "commit-mode local").await;
+    cluster.rw.cli("commit-mode local").expect_json(0).await;
     append(&cluster.rw.client(PATIENCE).await, "alone").await;
     cluster.rw.kill();
     cluster.ros.iter_mut().for_each(|ro| ro.spawn());
@@ -97,9 +97,9 @@ async fn f21_only_local_can_be_set_while_a_member_is_absent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f21_the_quorum_shrinks_only_once_the_earlier_writes_meet_the_new_mode() {
     let mut cluster = start(&[("commit", "flushed 1")], 2).await;
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     append(&cluster.client().await, "on two disks").await;
-    stop(&mut cluster.rw).await;
+    cluster.rw.shut_down().await;
     cluster.rw.set("commit", "flushed 2").start().await;
     let host = FaultyHost::of(&mut cluster.ros[1], cluster.dir.path());
     cluster.rw.pause();
@@ -124,15 +124,15 @@ async fn f21_the_quorum_shrinks_only_once_the_earlier_writes_meet_the_new_mode()
 
     cluster.ros[0].start().await;
     cluster.rw.start().await;
-    until_all_count(&cluster).await;
+    cluster.until_all_count().await;
     cluster.all_attached().await;
-    assert_eq!(succeed(&cluster.rw, "append s after").await["seqno"], 1);
+    assert_eq!(cluster.rw.cli("append s after").expect_json(0).await["seqno"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f21_a_crash_just_after_a_promotion_does_not_weaken_the_mode() {
     let mut cluster = start(&[("commit", "flushed 1")], 2).await;
-    stop(&mut cluster.ros[0]).await;
+    cluster.ros[0].shut_down().await;
     let host = FaultyHost::of(&mut cluster.ros[0], cluster.dir.path());
     cluster.ros[0].set("commit", "local").start().await;
     cluster.ros[0].attached().await;
@@ -150,14 +150,14 @@ async fn f21_the_ros_wait_for_a_change_that_takes_longer_than_a_preemption() {
     let etcd = Etcd::start().await;
     let flags = [("etcd", etcd.endpoint()), ("etcd-ttl", "2s"), ("lease", "8s"), ("commit", "flushed 1")];
     let cluster = start(&flags, 2).await;
-    succeed(&cluster.rw, "commit-mode flushed:2").await;
+    cluster.rw.cli("commit-mode flushed:2").expect_json(0).await;
     assert_eq!(cluster.rw.status().await.epoch, FIRST.next());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_a_copy_from_when_the_command_had_set_local_uses_its_setting() {
     let mut cluster = start(&[("commit", "flushed 1")], 1).await;
-    succeed(&cluster.rw, "commit-mode local").await;
+    cluster.rw.cli("commit-mode local").expect_json(0).await;
     cluster.rw.kill();
     cluster.ros[0].kill();
     for dir in cluster.nodes().map(Node::data_dir) {

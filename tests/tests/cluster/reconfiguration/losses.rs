@@ -4,19 +4,20 @@ use etcd_client::{ConnectOptions, Permission};
 use headwater_protocol::status::{ElectionFloor, NodeReport, ProblemKind};
 use headwater_tests::cluster::eventually;
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{NodeExt, until_new_rw};
 
-use super::{FIRST, during, fail, next_rw, problem, start, stop, succeed};
-use crate::automatic_failover::{append, settled};
+use super::{FIRST, during, fail, next_rw, problem, start};
+use crate::fixtures::failover::append;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f22_an_outdated_ro_that_starts_first_waits_for_a_current_one() {
     let etcd = Etcd::start().await;
     let mut cluster = start(&[("etcd", etcd.endpoint())], 2).await;
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     let lsn = append(&cluster.client().await, "later").await;
     cluster.rw.on_an_ros_disk(lsn).await;
-    stop(&mut cluster.ros[0]).await;
-    stop(&mut cluster.rw).await;
+    cluster.ros[0].shut_down().await;
+    cluster.rw.shut_down().await;
 
     cluster.ros[1].start().await;
     cluster.ros[1].logged("ro1 is outdated").await;
@@ -29,7 +30,7 @@ async fn f22_an_outdated_ro_that_starts_first_waits_for_a_current_one() {
     let rw = next_rw(&cluster.ros).await;
     let is_cleared = |ro: &NodeReport| ro.health.as_ref().unwrap().election.error.is_none();
     cluster.ros[1].until_report("the election is no longer blocked", is_cleared).await;
-    assert_eq!(succeed(rw, "append s after").await["seqno"], 1);
+    assert_eq!(rw.cli("append s after").expect_json(0).await["seqno"], 1);
     assert_eq!(problem(rw, "writes-lost").await, None);
 }
 
@@ -46,7 +47,7 @@ async fn f23_a_loss_that_an_operator_accepts_is_reported_until_it_is_acknowledge
         eventually("the RW records a floor", is_recorded).await;
     };
     until_floor(Default::default()).await;
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     until_floor(append(&cluster.client().await, "lost").await).await;
     let lsn = append(&cluster.client().await, "persists that commit").await;
     cluster.rw.on_an_ros_disk(lsn).await;
@@ -55,15 +56,15 @@ async fn f23_a_loss_that_an_operator_accepts_is_reported_until_it_is_acknowledge
 
     cluster.ros[1].start().await;
     cluster.ros[1].logged("ro1 is outdated").await;
-    succeed(&cluster.ros[1], "promote").await;
+    cluster.ros[1].cli("promote").expect_json(0).await;
     assert!(problem(&cluster.ros[1], "writes-lost").await.unwrap().contains("may have lost"));
     cluster.rw.start().await;
     cluster.ros[0].start().await;
     next_rw(cluster.nodes()).await;
-    succeed(&cluster.rw, "switchover --to ro0").await;
-    let losses = succeed(&cluster.rw, "acknowledge-loss").await["acknowledged"].take();
+    cluster.rw.cli("switchover --to ro0").expect_json(0).await;
+    let losses = cluster.rw.cli("acknowledge-loss").expect_json(0).await["acknowledged"].take();
     assert_eq!((losses.as_array().unwrap().len(), &losses[0]["proven"]), (1, &true.into()));
-    succeed(&cluster.rw, "switchover --to ro1").await;
+    cluster.rw.cli("switchover --to ro1").expect_json(0).await;
     assert_eq!(problem(&cluster.rw, "writes-lost").await, None);
 }
 
@@ -82,11 +83,11 @@ async fn f23_a_dropped_close_record_is_no_loss() {
     append(&cluster.client().await, "kept").await;
     cluster.all_persisted().await;
     // This RO applies the close record, and cannot win the election.
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     cluster.ros[1].set("voter", "off").start().await;
     cluster.ros[1].attached().await;
-    stop(&mut cluster.ros[0]).await;
-    stop(&mut cluster.rw).await;
+    cluster.ros[0].shut_down().await;
+    cluster.rw.shut_down().await;
     cluster.ros[0].start().await;
     assert_eq!(problem(next_rw(&cluster.ros).await, "writes-lost").await, None);
 }
@@ -97,11 +98,11 @@ async fn f23_a_dropped_epoch_is_a_proven_loss_only_if_it_follows_or_has_a_write(
         let mut cluster = start(&[], 2).await;
         append(&cluster.client().await, "kept").await;
         cluster.all_persisted().await;
-        stop(&mut cluster.ros[0]).await;
+        cluster.ros[0].shut_down().await;
         if loses_write {
             append(&cluster.client().await, "lost").await;
         }
-        stop(&mut cluster.rw).await;
+        cluster.rw.shut_down().await;
         cluster.rw.start().await;
         let started = cluster.rw.status().await.positions.visible;
         cluster.ros[1].until("it applies the epoch's start", |ro| ro.positions.applied == started).await;
@@ -109,7 +110,7 @@ async fn f23_a_dropped_epoch_is_a_proven_loss_only_if_it_follows_or_has_a_write(
         cluster.rw.kill();
 
         cluster.ros[0].start().await;
-        succeed(&cluster.ros[0], "promote --force").await;
+        cluster.ros[0].cli("promote --force").expect_json(0).await;
         cluster.ros[1].resume();
         cluster.ros[1].logged("log quarantined").await;
         let losses = cluster.ros[0].report().await.write_losses;
@@ -135,40 +136,40 @@ async fn f22_the_mode_stays_if_etcd_cannot_record_the_change_to_local() {
     let mut cluster = start(&[("etcd", &url), ("cluster", "c"), ("commit", "flushed 1")], 2).await;
 
     for ro in &mut cluster.ros {
-        stop(ro).await;
+        ro.shut_down().await;
         ro.set("commit", "local").start().await;
         ro.attached().await;
     }
-    stop(&mut cluster.rw).await;
+    cluster.rw.shut_down().await;
     let rw = next_rw(&cluster.ros).await;
     assert!(cluster.ros.iter().any(|ro| ro.log().contains("cannot record the change")));
     let epoch = rw.status().await.epoch;
     fail(rw, "commit-mode local", "interrupted the change").await;
-    let (name, _) = settled(&Vec::from_iter(&cluster.ros), epoch).await;
+    let (name, _) = until_new_rw(&Vec::from_iter(&cluster.ros), epoch).await;
     let rw = cluster.ros.iter().find(|ro| ro.name() == name).unwrap();
-    assert_eq!(succeed(rw, "commit-mode").await["commit"], "flushed 1");
-    succeed(rw, "append s after").await;
+    assert_eq!(rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
+    rw.cli("append s after").expect_json(0).await;
     assert_eq!(problem(rw, "writes-lost").await, None);
 
     root.role_grant_permission("ann", Permission::write(floor)).await.unwrap();
-    succeed(rw, "commit-mode local").await;
+    rw.cli("commit-mode local").expect_json(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f22_one_command_promotes_a_node_that_has_missed_several_terms() {
     let etcd = Etcd::start().await;
     let mut cluster = start(&[("etcd", etcd.endpoint())], 2).await;
-    stop(&mut cluster.ros[1]).await;
+    cluster.ros[1].shut_down().await;
     let (nodes, mut epoch) = ([&cluster.rw, &cluster.ros[0]], FIRST);
     for to in ["ro0", "rw", "ro0", "rw"] {
         // The command itself would go on trying to redirect the absent member.
-        (_, epoch) = during(&cluster.rw, &format!("switchover --to {to}"), settled(&nodes, epoch)).await;
+        (_, epoch) = during(&cluster.rw, &format!("switchover --to {to}"), until_new_rw(&nodes, epoch)).await;
     }
-    stop(&mut cluster.ros[0]).await;
-    stop(&mut cluster.rw).await;
+    cluster.ros[0].shut_down().await;
+    cluster.rw.shut_down().await;
 
     cluster.ros[1].start().await;
     cluster.ros[1].logged("ro1 is outdated").await;
-    succeed(&cluster.ros[1], "promote").await;
+    cluster.ros[1].cli("promote").expect_json(0).await;
     assert!(problem(&cluster.ros[1], "writes-lost").await.is_some());
 }

@@ -6,17 +6,14 @@ use headwater_protocol::status::{ReadLeaseState, Role};
 use headwater_protocol::{Consistency, ErrorKind};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 
-use super::{fail, next_rw, problem, start, stop, succeed, until_all_count};
-use crate::automatic_failover::append;
-use crate::support::{assert_equal, shard};
+use super::{fail, next_rw, problem, start};
+use crate::fixtures::failover::append;
 
 async fn non_voter(cluster: &Cluster, name: &str, flags: &[(&'static str, &str)]) -> Node {
     let mut node = cluster.ro(name, cluster.rw.address(), "tcp");
-    for (flag, value) in flags {
-        node.set(flag, value);
-    }
-    node.set("voter", "off").start().await;
+    node.set_flags(flags).set("voter", "off").start().await;
     node.attached().await;
     node
 }
@@ -36,14 +33,14 @@ async fn f20_dead_and_frozen_non_voters_do_not_block_an_election() {
     let mut dead = non_voter(&cluster, "dead", &flags).await;
     let frozen = non_voter(&cluster, "frozen", &flags).await;
     let leased = non_voter(&cluster, "leased", &[flags[0], ("read-lease", "on")]).await;
-    assert_eq!(succeed(&cluster.ros[0], "status").await["nodes"].as_array().unwrap().len(), 6);
+    assert_eq!(cluster.ros[0].cli("status").expect_json(0).await["nodes"].as_array().unwrap().len(), 6);
     append(&cluster.client().await, "before").await;
     dead.kill();
     assert_eq!(problem(&cluster.rw, "member-missing").await, None);
     until_tolerates(&cluster.rw, 1, 1).await;
 
     frozen.pause();
-    stop(&mut cluster.rw).await;
+    cluster.rw.shut_down().await;
     let rw = next_rw(cluster.ros.iter().chain([&leased])).await;
     append(&rw.client(PATIENCE).await, "after").await;
     leased.until_read_lease(ReadLeaseState::Held).await;
@@ -52,7 +49,7 @@ async fn f20_dead_and_frozen_non_voters_do_not_block_an_election() {
     cluster.rw.start().await;
     cluster.ros.extend([dead, frozen, leased]);
     assert_eq!(next_rw(cluster.nodes()).await.status().await.members.nodes.len(), 3);
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,7 +58,7 @@ async fn f20_a_non_voter_keeps_its_log_but_neither_commits_nor_is_promoted() {
     append(&cluster.client().await, "before").await;
     append(&cluster.client().await, "persists the first commit").await;
     // It stays on the list, because no other RO has the log.
-    stop(&mut cluster.ros[0]).await;
+    cluster.ros[0].shut_down().await;
     cluster.ros[0].set("voter", "off").start().await;
     cluster
         .rw
@@ -73,7 +70,7 @@ async fn f20_a_non_voter_keeps_its_log_but_neither_commits_nor_is_promoted() {
 
     cluster.rw.kill();
     let ro = &mut cluster.ros[0];
-    stop(ro).await;
+    ro.shut_down().await;
     ro.start().await;
     let head = ro.connect().await.head(&shard("s"), Consistency::Eventual, PATIENCE).await;
     assert!(head.unwrap().entry.is_some());
@@ -84,16 +81,16 @@ async fn f20_a_non_voter_keeps_its_log_but_neither_commits_nor_is_promoted() {
 async fn f20_a_member_becomes_a_non_voter_and_back_by_restarting() {
     let mut cluster = start(&[("commit", "flushed 1")], 2).await;
     let mut ro = cluster.ros.pop().unwrap();
-    stop(&mut ro).await;
+    ro.shut_down().await;
     ro.set("voter", "off").start().await;
-    until_all_count(&cluster).await;
+    cluster.until_all_count().await;
     ro.attached().await;
-    stop(&mut ro).await;
+    ro.shut_down().await;
     ro.unset("voter").start().await;
     cluster.ros.push(ro);
-    until_all_count(&cluster).await;
+    cluster.until_all_count().await;
 
-    stop(&mut cluster.rw).await;
+    cluster.rw.shut_down().await;
     cluster.rw.set("voter", "off").spawn();
     assert_eq!(cluster.rw.exited().await.code(), Some(1));
     assert!(cluster.rw.log().contains("start ro-node instead"));
@@ -106,13 +103,13 @@ async fn restart_with_non_voters(etcd: Option<&Etcd>, demoted: [&str; 2]) {
     let mut cluster = start(&flags, 4).await;
     append(&cluster.client().await, "everywhere").await;
     for ro in &mut cluster.ros[1..] {
-        stop(ro).await;
+        ro.shut_down().await;
     }
     append(&cluster.rw.client(PATIENCE).await, "on two nodes").await;
-    stop(&mut cluster.rw).await;
-    stop(&mut cluster.ros[0]).await;
+    cluster.rw.shut_down().await;
+    cluster.ros[0].shut_down().await;
     let rw_address = cluster.rw.address().to_owned();
-    for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
+    for node in cluster.nodes_mut() {
         if demoted.contains(&node.name()) {
             node.run("ro-node").set("voter", "off").set("rw", &rw_address);
         }
@@ -134,7 +131,7 @@ async fn restart_with_non_voters(etcd: Option<&Etcd>, demoted: [&str; 2]) {
     append(&rw.client(PATIENCE).await, "after").await;
     assert_eq!(problem(rw, "writes-lost").await, None);
     until_tolerates(rw, 1, 1).await;
-    assert_equal(&cluster).await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,13 +164,13 @@ async fn the_status_warns_of_a_lost_quorum_and_its_commands_restore_one() {
     );
     append(&cluster.client().await, "before").await;
 
-    stop(&mut cluster.rw).await;
+    cluster.rw.shut_down().await;
     cluster.rw.start().await;
     let advice = problem(&cluster.rw, "failover-impossible").await.unwrap();
     for command in advice.split('`').filter_map(|text| text.strip_prefix("headwater ")) {
-        succeed(&cluster.rw, command).await;
+        cluster.rw.cli(command).expect_json(0).await;
     }
     let rw = next_rw(cluster.nodes()).await;
     until_tolerates(rw, 1, 1).await;
-    assert_eq!(succeed(rw, "append s after").await["seqno"], 1);
+    assert_eq!(rw.cli("append s after").expect_json(0).await["seqno"], 1);
 }

@@ -5,19 +5,18 @@ use std::time::Instant;
 use headwater_client::Promotion;
 use headwater_protocol::clock::ClockRecord;
 use headwater_protocol::status::ProblemKind::RetentionClock;
-use headwater_tests::cluster::connect;
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::flags::FREQUENT_RETENTION;
+use headwater_tests::internal::{ClusterExt, NodeExt, append_to, flip_bit, shard as name};
 
 use super::*;
-use crate::archive::support::flip_bit;
-use crate::commits::support::{append, cli, options};
 
 const YEAR: i64 = 365 * 86_400;
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
 /// Starts a cluster whose shard `a` has three entries and keeps them for a month. The RW's host comes first.
 async fn start(ros: usize) -> (Cluster, Vec<FaultyHost>) {
-    let mut cluster = Cluster::start_of_equals(&[OFTEN], &vec!["tcp"; ros]).await;
+    let mut cluster = Cluster::start_of_equals(&[FREQUENT_RETENTION], &vec!["tcp"; ros]).await;
     let mut hosts = Vec::new();
     for node in [&mut cluster.rw].into_iter().chain(&mut cluster.ros) {
         node.kill();
@@ -25,29 +24,24 @@ async fn start(ros: usize) -> (Cluster, Vec<FaultyHost>) {
         node.start().await;
     }
     write(&cluster, "a").await;
-    set(&client(&cluster).await, policy("").with_max_age(MONTH)).await;
+    set(&cluster.unrecorded_client().await, policy("").with_max_age(MONTH)).await;
     pass(&cluster.rw).await;
     cluster.all_persisted().await;
     (cluster, hosts)
 }
 
 async fn write(cluster: &Cluster, shard: &str) {
-    let client = client(cluster).await;
+    let client = cluster.unrecorded_client().await;
     for _ in 0..3 {
-        append(&client, &[shard]).await;
+        append_to(&client, &[shard]).await;
     }
-}
-
-async fn restart(node: &mut Node) {
-    node.kill();
-    node.start().await;
 }
 
 /// After a whole pass: the lowest seqno of `shard`, and whether the status says that the clock is in doubt.
 async fn state(rw: &Node, shard: &str) -> (u64, bool) {
     pass(rw).await;
     let waits = rw.report().await.problems().iter().any(|problem| problem.kind == RetentionClock);
-    (lowest(&connect(options(rw.address())).await, shard).await, waits)
+    (lowest(&rw.unrecorded_client().await, shard).await, waits)
 }
 
 fn record(node: &Node) -> String {
@@ -66,7 +60,7 @@ async fn promote(ro: &Node) {
 #[tokio::test(flavor = "multi_thread")]
 async fn t5_a_lone_rw_keeps_its_doubt_across_restarts() {
     let (mut cluster, hosts) = start(0).await;
-    restart(&mut cluster.rw).await;
+    cluster.rw.restart().await;
     assert_eq!(state(&cluster.rw, "a").await, (0, false));
     hosts[0].set_clock_off_by(YEAR);
     for is_corrupt in [false, false, true, false] {
@@ -77,13 +71,13 @@ async fn t5_a_lone_rw_keeps_its_doubt_across_restarts() {
         cluster.rw.start().await;
         assert_eq!(state(&cluster.rw, "a").await, (0, true));
     }
-    set(&client(&cluster).await, policy("").with_max_age(MONTH).with_max_entries(2)).await;
+    set(&cluster.unrecorded_client().await, policy("").with_max_age(MONTH).with_max_entries(2)).await;
     assert_eq!(state(&cluster.rw, "a").await, (1, true));
 
-    let (code, output) = cli(cluster.rw.address(), "retention confirm-clock").await;
+    let (code, output) = cluster.rw.cli("retention confirm-clock").json().await;
     assert!(code == 0 && output["was_waiting"] == true, "{output}");
     assert_eq!(state(&cluster.rw, "a").await, (2, false));
-    restart(&mut cluster.rw).await;
+    cluster.rw.restart().await;
     assert_eq!(state(&cluster.rw, "a").await, (2, false));
 }
 
@@ -91,7 +85,7 @@ async fn t5_a_lone_rw_keeps_its_doubt_across_restarts() {
 async fn t5_in_doubt_entries_age_by_running_time_across_restarts() {
     const AGE: Duration = Duration::from_secs(1);
     let (mut cluster, hosts) = start(0).await;
-    let end_of_a = append(&client(&cluster).await, &["a"]).await;
+    let end_of_a = append_to(&cluster.unrecorded_client().await, &["a"]).await;
     cluster.rw.kill();
     hosts[0].set_clock_off_by(YEAR);
     cluster.rw.start().await;
@@ -99,7 +93,7 @@ async fn t5_in_doubt_entries_age_by_running_time_across_restarts() {
     for shard in ["brief", "deleted", "kept"] {
         write(&cluster, shard).await;
     }
-    let writer = client(&cluster).await;
+    let writer = cluster.unrecorded_client().await;
     writer.delete(&name("deleted")).await.unwrap();
     set(&writer, policy("deleted").with_tombstone_age(AGE)).await;
     set(&writer, policy("brief").with_max_age(AGE)).await;
@@ -121,7 +115,7 @@ async fn t5_in_doubt_entries_age_by_running_time_across_restarts() {
     cluster.rw.kill();
     hosts[0].set_clock_off_by(-YEAR);
     cluster.rw.start().await;
-    set(&client(&cluster).await, policy("a").with_max_age(AGE)).await;
+    set(&cluster.unrecorded_client().await, policy("a").with_max_age(AGE)).await;
     assert_eq!(state(&cluster.rw, "a").await, (3, true));
     assert_eq!(state(&cluster.rw, "kept").await, (0, true));
 }
@@ -131,7 +125,7 @@ async fn t5_the_doubt_lasts_until_a_majority_agrees() {
     let (mut cluster, hosts) = start(2).await;
     hosts[0].set_clock_off_by(YEAR);
     for _ in 0..2 {
-        restart(&mut cluster.rw).await;
+        cluster.rw.restart().await;
         assert_eq!(state(&cluster.rw, "a").await, (0, true));
     }
     cluster.ros[1].kill();
@@ -177,6 +171,6 @@ async fn t5_entries_that_were_dated_too_early_expire_at_their_true_age() {
     cluster.rw.kill();
     promote(ro).await;
     assert_eq!(state(ro, "b").await, (0, false));
-    set(&connect(options(ro.address())).await, policy("").with_max_age(Duration::from_millis(1))).await;
+    set(&ro.unrecorded_client().await, policy("").with_max_age(Duration::from_millis(1))).await;
     until(ro, "they expire", |status| status.removed_entries == 4).await;
 }

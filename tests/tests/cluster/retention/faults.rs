@@ -3,19 +3,25 @@
 use headwater_client::Promotion;
 use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::internal::flags::FREQUENT_RETENTION;
+use headwater_tests::internal::{ClusterExt, NodeExt, cli, committed, shard as name};
 
 use super::*;
-use crate::archive::support::headwater;
-use crate::cold::{HungFile, corrupt_first_file};
+use crate::fixtures::history::{HungFile, SHARDS, TINY, assert_serves, corrupt_first_file, data, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
     let archive = tempfile::tempdir().unwrap();
     let place = archive.path().to_str().unwrap();
-    let flags =
-        [TINY[0], OFTEN, ("archive", place), ("archive-every", "10ms"), ("checkpoint-bytes", "200KiB")];
+    let flags = [
+        TINY[0],
+        FREQUENT_RETENTION,
+        ("archive", place),
+        ("archive-every", "10ms"),
+        ("checkpoint-bytes", "200KiB"),
+    ];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let first = client(&cluster).await;
+    let first = cluster.unrecorded_client().await;
     set(&first, policy("").with_max_entries(150)).await;
     fill(&cluster, 0..150).await;
     cluster.all_persisted().await;
@@ -24,15 +30,15 @@ async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
     first.promote(&Promotion::default()).await.unwrap();
     let commit =
         SHARDS.iter().fold(Commit::new(), |commit, shard| commit.append(&name(shard), data(shard, 150)));
-    let (lsn, rw) = (committed(&client(&cluster).await, commit).await, &cluster.ros[0]);
+    let (lsn, rw) = (committed(&cluster.unrecorded_client().await, commit).await, &cluster.ros[0]);
     pass(rw).await;
     assert_serves(rw, 1..151).await;
-    rw.until("the log is archived", |status| status.positions.archived >= Some(lsn)).await;
+    rw.until_archived(lsn).await;
 
     let mut restored = Node::rw(cluster.dir.path(), "restored");
     let to = restored.data_dir();
     let (code, output) =
-        headwater(&[], &["restore", place, "--to", to.to_str().unwrap(), "--lsn", &lsn.to_string()]).await;
+        cli(&["restore", place, "--to", to.to_str().unwrap(), "--lsn", &lsn.to_string()]).json().await;
     assert_eq!(code, 0, "{output}");
     restored.set("retention-every", "off").start().await;
     until(&restored, "it has the policy", |status| status.policies == 1 && status.paused).await;
@@ -40,16 +46,16 @@ async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
     tokio::time::sleep(Duration::from_millis(1200)).await;
     assert_serves(&restored, 0..151).await;
     restored.kill();
-    restored.set(OFTEN.0, OFTEN.1).start().await;
+    restored.set(FREQUENT_RETENTION.0, FREQUENT_RETENTION.1).start().await;
     pass(&restored).await;
     assert_serves(&restored, 1..151).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_ends_a_full_memory_quota() {
-    let flags = [TINY[0], OFTEN, ("evict-above", "off"), ("commit", "applied:1")];
+    let flags = [TINY[0], FREQUENT_RETENTION, ("evict-above", "off"), ("commit", "applied:1")];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let (client, shard) = (client(&cluster).await, name("s"));
+    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
     for bytes in [16_000, 1000, 0] {
         let error = loop {
             if let Err(error) = client.append(&shard, vec![0; bytes].into()).await {
@@ -66,10 +72,10 @@ async fn a_policy_ends_a_full_memory_quota() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncates_that_cannot_commit_are_reported_and_resume() {
-    let flags = [OFTEN, ("commit", "flushed:1"), ("commit-when-short", "refuse")];
+    let flags = [FREQUENT_RETENTION, ("commit", "flushed:1"), ("commit-when-short", "refuse")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     fill(&cluster, 0..10).await;
-    let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
+    let local = cluster.unrecorded_client().await.with_commit(headwater_client::CommitMode::Local);
     cluster.ros[0].kill();
     set(&local, policy("").with_max_entries(3)).await;
     let status = until(&cluster.rw, "it reports an error", |status| status.error.is_some()).await;
@@ -85,7 +91,7 @@ async fn a_pass_that_conflicts_with_a_repeated_policy_runs_again() {
     let flags = [("retention-every", "1h"), ("commit", "flushed:2"), ("commit-when-short", "refuse")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
     fill(&cluster, 0..10).await;
-    let client = client(&cluster).await.with_commit(headwater_client::CommitMode::Flushed(1));
+    let client = cluster.unrecorded_client().await.with_commit(headwater_client::CommitMode::Flushed(1));
     cluster.ros[1].kill();
     cluster.rw.until("the RO is detached", |status| status.replicas.len() == 1).await;
     set(&client, policy("").with_max_entries(3)).await;
@@ -98,9 +104,9 @@ async fn a_pass_that_conflicts_with_a_repeated_policy_runs_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
     const DAY: i64 = 86_400;
-    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
+    let mut cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
     fill(&cluster, 0..10).await;
-    set(&client(&cluster).await, policy("").with_max_age(Duration::from_secs(3600))).await;
+    set(&cluster.unrecorded_client().await, policy("").with_max_age(Duration::from_secs(3600))).await;
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
     host.set_clock_off_by(2 * DAY);
@@ -113,11 +119,11 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
         assert_eq!((status.removed_entries, (status.clock_lag_ms as i64 / 1000 + DAY / 2) / DAY), (0, days));
         assert_eq!(is_suspect().await, days > 0);
     }
-    set(&client(&cluster).await, policy("a").with_max_age(Duration::from_millis(1))).await;
+    set(&cluster.unrecorded_client().await, policy("a").with_max_age(Duration::from_millis(1))).await;
     until(&cluster.rw, "entries expire", |status| status.removed_entries == 9).await;
 
     for prefix in ["", "a"] {
-        set(&client(&cluster).await, policy(prefix).with_max_entries(99)).await;
+        set(&cluster.unrecorded_client().await, policy(prefix).with_max_entries(99)).await;
     }
     host.set_clock_off_by(2 * DAY);
     pass(&cluster.rw).await;
@@ -126,7 +132,7 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
-    let mut cluster = Cluster::start_of_equals(&[OFTEN], &["tcp"]).await;
+    let mut cluster = Cluster::start_of_equals(&[FREQUENT_RETENTION], &["tcp"]).await;
     fill(&cluster, 0..10).await;
     cluster.rw.kill();
     let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
@@ -136,7 +142,7 @@ async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
     cluster.all_persisted().await;
     cluster.ros[0].kill();
     cluster.rw.until("the RO is detached", |status| status.replicas.is_empty()).await;
-    let local = client(&cluster).await.with_commit(headwater_client::CommitMode::Local);
+    let local = cluster.unrecorded_client().await.with_commit(headwater_client::CommitMode::Local);
     set(&local, policy("").with_max_age(Duration::from_secs(500))).await;
     until(&cluster.rw, "the truncates wait for an RO", |status| status.error.is_some()).await;
     host.set_clock_off_by(-86_400);
@@ -146,12 +152,12 @@ async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t3_a_pass_that_hangs_on_a_file_delays_no_write_and_obeys_a_new_policy() {
-    let mut cluster = Cluster::start(&[OFTEN, ("evict-above", "1MiB")], &[]).await;
+    let mut cluster = Cluster::start(&[FREQUENT_RETENTION, ("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
     cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     set(&client, policy("").with_max_entries(290).with_max_age(Duration::from_secs(3600))).await;
     until(&cluster.rw, "the pass hangs", |status| status.running_ms > 100).await;
     fill(&cluster, 300..302).await;

@@ -3,12 +3,15 @@
 use headwater_client::{ChangeKind, Outcome, PrefixCursor, PrefixEvent, PrefixWatch, SnapshotReader};
 use headwater_embedded::Replica;
 use headwater_protocol::Lsn;
+use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, connect_sql, seqno, shard as name};
 use tokio::time::timeout;
+use tokio_postgres::IsolationLevel;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{IsolationLevel, NoTls};
 
 use super::*;
-use crate::feed::{STATE_ONLY, next, on, read};
+use crate::fixtures::feed::{next, read};
+use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
 
 fn expiring(prefix: &str) -> RetentionPolicy {
     policy(prefix).with_tombstone_age(Duration::from_millis(1))
@@ -34,8 +37,8 @@ async fn reuse(client: &Client, shard: &str, count: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
-    let mut cluster = Cluster::start_of_equals(&[TINY[0], OFTEN], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let mut cluster = Cluster::start_of_equals(&[TINY[0], FREQUENT_RETENTION], &["tcp"]).await;
+    let client = cluster.unrecorded_client().await;
     let churn = async |round: u32| {
         let shards = (0..20).map(|number| name(&format!("s/{round}/{number}")));
         client
@@ -60,7 +63,7 @@ async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
     append().await.unwrap();
     cluster.crash_rw().await;
     for node in cluster.nodes() {
-        let client = on(node).await;
+        let client = node.reader().await;
         assert_eq!(
             join_all(["s/0/0", "s/1/0", "s/2/0"].map(|shard| is_known(&client, shard))).await,
             [true, true, false]
@@ -72,10 +75,15 @@ async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
-    let flags = [("evict-above", "100KiB"), ("checkpoint-bytes", "64KiB"), ("log-keep-bytes", "0"), OFTEN];
+    let flags = [
+        ("evict-above", "100KiB"),
+        ("checkpoint-bytes", "64KiB"),
+        ("log-keep-bytes", "0"),
+        FREQUENT_RETENTION,
+    ];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp", "tcp"]).await;
-    let client = client(&cluster).await;
-    let replica = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
+    let client = cluster.unrecorded_client().await;
+    let replica = Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     for seqno in 0..150 {
         let old = SHARDS
             .iter()
@@ -91,7 +99,7 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
         client.delete(&name(shard)).await.unwrap();
         expired(&client, shard).await;
     }
-    let (segment, mut end) = (crate::erase::segments(&cluster.rw).pop().unwrap(), 0);
+    let (segment, mut end) = (cluster.rw.files("wal").pop().unwrap(), 0);
     eventually("the absent RO's log is deleted", async || {
         fill(&cluster, end..end + 4).await;
         end += 4;
@@ -99,31 +107,29 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
     })
     .await;
     assert_entries("a", &replica.scan(&name("a"), seqno(0), 100, Strong).await.unwrap().entries, 0..100);
-    cluster.rw.kill();
-    cluster.rw.start().await;
+    cluster.rw.restart().await;
     cluster.ros[1].start().await;
     cluster.all_attached().await;
     for node in cluster.nodes() {
-        assert!(!is_known(&on(node).await, "gone").await);
+        assert!(!is_known(&node.reader().await, "gone").await);
         assert_serves(node, 0..end).await;
-        let changes = read(&on(node).await, "", FeedStart::Beginning).await;
+        let changes = read(&node.reader().await, "", FeedStart::Beginning).await;
         assert!(changes.iter().all(|(change, _)| change.data != "old" && change.kind == ChangeKind::Append));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
-    let cluster = Cluster::start(&[OFTEN, ("pg-listen", "127.0.0.1:0")], &[]).await;
-    let (client, mut ro) = (client(&cluster).await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let cluster = Cluster::start(&[FREQUENT_RETENTION, ("pg-listen", "127.0.0.1:0")], &[]).await;
+    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
     ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
     set(&client, policy("orders/")).await;
     set(&client, expiring("")).await;
     write(&client, "jobs/1", "old", 1).await;
     let before = write(&client, "s/1", "old", 3).await;
     let (export, _) = SnapshotReader::open(&client, "s/").await.unwrap();
-    let url = format!("postgres://me@{}/any", cluster.rw.status().await.doors.pg.unwrap());
-    let (mut sql, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let url = format!("postgres://me@{}/any", cluster.rw.pg_address().await);
+    let mut sql = connect_sql(&url.parse().unwrap()).await.unwrap();
     let snapshot =
         sql.build_transaction().isolation_level(IsolationLevel::RepeatableRead).start().await.unwrap();
     let select = |filter| format!("SELECT data FROM consensus WHERE shard {filter}");
@@ -142,7 +148,7 @@ async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
     for (prefix, is_affected) in [("jobs/", true), ("orders/", false)] {
         let outcome = client.commit(&Commit::new().if_prefix_unchanged(prefix, before)).await.unwrap();
         assert_eq!(matches!(outcome, Outcome::Conflict { .. }), is_affected, "{prefix}");
-        let batch = next(&mut on(&ro).await.feed(prefix, FeedStart::AfterLsn(before), Strong)).await;
+        let batch = next(&mut ro.reader().await.feed(prefix, FeedStart::AfterLsn(before), Strong)).await;
         assert_eq!(
             batch.is_err_and(|error| error.to_string().contains("tombstones have expired")),
             is_affected
@@ -150,9 +156,9 @@ async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
     }
     // The WAL has the deletion, and a feed that has passed it has missed nothing.
     let (deletion, position) =
-        read(&on(&cluster.rw).await, "jobs/", FeedStart::AfterLsn(before)).await.remove(0);
+        read(&cluster.rw.reader().await, "jobs/", FeedStart::AfterLsn(before)).await.remove(0);
     assert_eq!(deletion.kind, ChangeKind::Delete);
-    assert_eq!(read(&on(&ro).await, "jobs/", FeedStart::After(position)).await, []);
+    assert_eq!(read(&ro.reader().await, "jobs/", FeedStart::After(position)).await, []);
 }
 
 /// The next entry or deletion.
@@ -171,8 +177,8 @@ async fn event(watch: &mut PrefixWatch) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t7_a_prefix_watch_follows_a_reused_name_if_it_has_seen_the_deletion() {
-    let cluster = Cluster::start(&[OFTEN], &[]).await;
-    let client = client(&cluster).await;
+    let cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
+    let client = cluster.unrecorded_client().await;
     let (mut watch, mut cursors) = (client.watch_prefix(PrefixCursor::new("s/")), Vec::new());
     for shard in ["s/1", "s/2"] {
         write(&client, shard, "old", 1).await;
@@ -195,8 +201,8 @@ async fn t7_a_prefix_watch_follows_a_reused_name_if_it_has_seen_the_deletion() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t6_a_lagging_prefix_watch_does_not_take_a_later_shard_for_the_earlier_one() {
-    let cluster = Cluster::start(&[OFTEN], &[]).await;
-    let client = client(&cluster).await;
+    let cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
+    let client = cluster.unrecorded_client().await;
     // These fill the watch's queue, so it scans the second shard only after its reuse.
     for _ in 0..100 {
         write(&client, "s/1", "x", 100).await;
@@ -220,8 +226,8 @@ async fn t6_a_lagging_prefix_watch_does_not_take_a_later_shard_for_the_earlier_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t6_recovery_without_removed_entries_keeps_the_data_of_a_later_shard() {
-    let mut cluster = Cluster::start(&[OFTEN], &[]).await;
-    let client = client(&cluster).await;
+    let mut cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
+    let client = cluster.unrecorded_client().await;
     set(&client, expiring("")).await;
     write(&client, "s", "old", 3).await;
     reuse(&client, "s", 2).await;
@@ -237,7 +243,7 @@ async fn t6_recovery_without_removed_entries_keeps_the_data_of_a_later_shard() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstone_ages_and_erasing_need_log_format_4() {
     let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     for error in [client.set_retention(&expiring("s/")).await.unwrap_err(), client.erase().await.unwrap_err()]
     {
         assert!(error.to_string().contains("log format 4"), "{error}");

@@ -1,10 +1,10 @@
 //! The roles that may run an embedded replica.
 
 use headwater_embedded::{Choice, OpenError, Options, Replica};
-use headwater_tests::cluster::connect;
+use headwater_tests::internal::{NodeExt, cli, shard};
 
 use super::*;
-use crate::embedded::{assert_local, options, over, peer};
+use crate::fixtures::embedded::{assert_local, over, peer};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_replicas_and_writers_of_all_shards_may_embed() {
@@ -16,11 +16,11 @@ async fn only_replicas_and_writers_of_all_shards_may_embed() {
         .map(|(role, shards)| files.trusting().user(role, &files.add_user(role, role, shards)));
     let mut rw = files.rw();
     rw.set("lease", "30s").start().await;
-    let open = |identity, transport| Replica::open(Options { identity, ..options(&rw) }, over(transport));
+    let open = |identity, transport| Replica::open(Options { identity, ..rw.options() }, over(transport));
 
     for transport in [Choice::Shm, Choice::Tcp] {
         let replica = open(app.clone(), transport).await.unwrap();
-        assert_local(&replica, &connect(options(&rw)).await).await;
+        assert_local(&replica, &rw.unrecorded_client().await).await;
         assert!(denied(replica.append(&shard("s"), Bytes::new()).await));
     }
     let replica = open(writer, Choice::Auto).await.unwrap();
@@ -30,7 +30,7 @@ async fn only_replicas_and_writers_of_all_shards_may_embed() {
         assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
         assert!(denied(Err::<(), _>(error.client_error().unwrap())));
     }
-    let wrong = Options { identity: files.trusting().user("app", "wrong"), ..options(&rw) };
+    let wrong = Options { identity: files.trusting().user("app", "wrong"), ..rw.options() };
     let lazy = Replica::open_on(Some(headwater_client::Client::of(wrong.clone())), wrong, over(Choice::Auto));
     assert_eq!(lazy.await.err().unwrap().client_error().unwrap().code(), "not-admitted");
 
@@ -43,8 +43,8 @@ async fn only_replicas_and_writers_of_all_shards_may_embed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_role_replica_cannot_have_a_prefix() {
     let (files, expected) = (Files::new(), "the role replica receives all shards");
-    let output = headwater(&["user", "app", "--role", "replica", "--shards", "a/"]);
-    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(expected));
+    let output = cli("user app --role replica --shards a/").run_blocking();
+    assert!(output.code != 0 && output.stderr.contains(expected));
     files.add_user("app", "reader", "a/");
     fs::write(files.path("users.toml"), files.read("users.toml").replace("reader", "replica")).unwrap();
     let mut rw = files.rw();

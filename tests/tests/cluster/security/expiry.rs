@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use headwater_protocol::status::ProblemKind::CertificateExpiring;
+use headwater_tests::internal::until_cleared;
 
 use super::*;
-use crate::degraded::cleared;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiring_certificate_is_reported_until_it_is_renewed() {
@@ -19,5 +19,5 @@ async fn an_expiring_certificate_is_reported_until_it_is_renewed() {
     assert_eq!(problem.kind, CertificateExpiring);
     assert!(problem.detail.contains("/cert: the certificate expires at 2"), "{problem:?}");
     files.certify(|_| ());
-    cleared(&rw, CertificateExpiring).await;
+    until_cleared(&rw, CertificateExpiring).await;
 }

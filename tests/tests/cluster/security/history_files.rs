@@ -1,8 +1,9 @@
 //! The users that may copy history files.
 
+use headwater_tests::internal::{NodeExt, shard};
+
 use super::*;
-use crate::cold::repair::open_transfer;
-use crate::cold::{TINY, corrupt_first_file, history};
+use crate::fixtures::history::{TINY, corrupt_first_file, open_transfer};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_files_are_sent_only_to_peers_that_may_attach_an_ro() {
@@ -17,7 +18,7 @@ async fn history_files_are_sent_only_to_peers_that_may_attach_an_ro() {
         client.append(&shard("s"), vec![0; 10_000].into()).await.unwrap();
     }
     for node in cluster.nodes() {
-        eventually("it has a file", async || (history(node).await.files > 0).then_some(())).await;
+        eventually("it has a file", async || (node.history_status().await.files > 0).then_some(())).await;
         assert!(users.iter().all(|user| open_transfer(node, user).is_none()), "{}", node.name());
         assert!(open_transfer(node, &node.identity()).is_some());
     }

@@ -1,8 +1,9 @@
 //! Users, prefixes and TLS in the HTTP API.
 
+use headwater_tests::internal::flags::API;
+use headwater_tests::internal::{NodeExt, shard};
+
 use super::*;
-use crate::http::http_address;
-use crate::http_api::support::{API, Http};
 
 async fn cluster(files: &Files, transports: &[&str]) -> Cluster {
     let flags = files.flags();
@@ -20,7 +21,7 @@ async fn p4_every_node_applies_the_users_role_and_prefixes() {
     let cluster = cluster(&files, &["tcp"]).await;
     cluster.client().await.append(&shard("b"), "hidden".into()).await.unwrap();
     for node in cluster.nodes() {
-        for mut http in [Http::to(node).await, Http::to(node).await.user("ann", &bob)] {
+        for mut http in [node.http().await, node.http().await.user("ann", &bob)] {
             // It exceeds the sockets' buffers.
             let response = http.call("POST /shards/a/1", vec![0; 6 << 20]).await;
             response.error(401, "not-admitted");
@@ -29,7 +30,7 @@ async fn p4_every_node_applies_the_users_role_and_prefixes() {
                     && response.headers["connection"] == "close"
             );
         }
-        let mut http = Http::to(node).await.user("ann", &ann);
+        let mut http = node.http().await.user("ann", &ann);
         http.call("POST /shards/a/1 | Host: any-name", "x").await.ok();
         for (request, body) in [
             ("GET /shards/b", ""),
@@ -57,7 +58,7 @@ async fn p4_every_node_applies_the_users_role_and_prefixes() {
         assert_eq!(node.status().await.errors["denied"], 15);
     }
 
-    let url = format!("https://{}/v1/shards/a/2", http_address(&cluster.ros[0]).await);
+    let url = format!("https://{}/v1/shards/a/2", cluster.ros[0].http_address().await);
     let mut curl = Command::new("curl");
     curl.args([
         "-sf",
@@ -83,7 +84,7 @@ async fn a_stream_ends_when_its_user_loses_access() {
     let users = [("kept", "a"), ("narrowed", "a/"), ("removed", "a")]
         .map(|(name, prefix)| (name, files.add_user(name, "reader", prefix)));
     let cluster = cluster(&files, &[]).await;
-    let connect = async |(name, secret): &(&str, String)| Http::to(&cluster.rw).await.user(name, secret);
+    let connect = async |(name, secret): &(&str, String)| cluster.rw.http().await.user(name, secret);
     let mut feeds = join_all(users.iter().map(async |user| connect(user).await.stream("/feed").await)).await;
     join_all(feeds.iter_mut().map(|feed| feed.event("caught-up"))).await;
     fs::write(
@@ -109,7 +110,7 @@ async fn i4_a_key_belongs_to_its_user_on_every_node() {
     let cluster = cluster(&files, &["tcp"]).await;
     for node in cluster.nodes() {
         for (seqno, (name, secret)) in users.iter().enumerate() {
-            let mut http = Http::to(node).await.user(name, secret);
+            let mut http = node.http().await.user(name, secret);
             assert_eq!(http.call("POST /shards/a/1 | Idempotency-Key: k", "x").await.ok()["seqno"], seqno);
         }
     }

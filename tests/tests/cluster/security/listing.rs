@@ -1,5 +1,7 @@
 //! A user who is limited to a prefix lists those shards and no others.
 
+use headwater_tests::internal::{append_numbered, cli};
+
 use super::*;
 
 const OWN: [&str; 3] = ["orders/1", "orders/2", "orders/21"];
@@ -11,7 +13,7 @@ async fn every_listing_is_narrowed_to_the_users_prefix() {
     let mut node = files.rw();
     node.start().await;
     for name in ["a", "orders", "orders0", "z"].into_iter().chain(OWN) {
-        append(&node, name, 0).await;
+        append_numbered(&node, name, 0).await;
     }
 
     let connection = open(&node, files.trusting().user("ann", &ann)).await.unwrap();
@@ -37,9 +39,9 @@ async fn every_listing_is_narrowed_to_the_users_prefix() {
     fs::write(&secret, &ann).unwrap();
     let run = |args: &[&str]| {
         let login = ["--nodes", node.address(), "--user", "ann", "--secret-file", &secret];
-        let output = headwater(&[args, &login].concat());
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        let output = cli(&[args, &login].concat()).run_blocking();
+        assert_eq!(output.code, 0, "{output:?}");
+        output.stdout
     };
     assert_eq!(Vec::from_iter(run(&["shards"]).lines()), OWN);
     let report: serde_json::Value = serde_json::from_str(&run(&["--json", "export", &export])).unwrap();

@@ -1,39 +1,15 @@
 //! Runs every command of docs/operations/security.md in order, with free ports in place of the page's.
 
-use std::process::Child;
-
 use headwater_protocol::status::Role;
-use tempfile::NamedTempFile;
+use headwater_tests::internal::Process;
 
 use super::*;
 
 const PAGE: &str = include_str!("../../../../docs/operations/security.md");
 
-/// A command that the page runs in the background. A failing test shows its log.
-struct Job {
-    process: Child,
-    log: NamedTempFile,
-}
-
-impl Job {
-    fn spawn(dir: &Path, line: &str) -> Job {
-        let log = NamedTempFile::new().unwrap();
-        let mut command = shell(dir, &format!("exec {}", line.strip_suffix(" &").unwrap()));
-        Job { process: command.stderr(log.reopen().unwrap()).spawn().unwrap(), log }
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for Job {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-        if std::thread::panicking() {
-            eprintln!("{}", self.log());
-        }
-    }
+/// Starts a command that the page runs in the background.
+fn start_job(dir: &Path, line: &str) -> Process {
+    Process::spawn(&mut shell(dir, &format!("exec {}", line.strip_suffix(" &").unwrap())))
 }
 
 fn shell(dir: &Path, script: &str) -> Command {
@@ -71,7 +47,7 @@ async fn the_page_sets_up_tls_for_a_host_name_switches_over_and_rotates_secrets(
     for block in page.split("```").skip(1).step_by(2) {
         let script = block.strip_prefix("sh\n").expect("every block is a shell script");
         if script.ends_with(" &\n") {
-            jobs.extend(script.lines().map(|line| Job::spawn(dir, line)));
+            jobs.extend(script.lines().map(|line| start_job(dir, line)));
         } else {
             let output = shell(dir, &format!("{exports}{script}")).output().unwrap();
             assert!(output.status.success(), "{script}{output:?}");
@@ -83,7 +59,7 @@ async fn the_page_sets_up_tls_for_a_host_name_switches_over_and_rotates_secrets(
     }
     rws.dedup();
     assert_eq!(rws, ["a", "b"]);
-    assert!(jobs.iter().all(|job| !job.log().contains("will reject")));
+    assert!(jobs.iter().all(|job| !job.stderr().contains("will reject")));
 
     let trusting = || Identity::default().trusting(&dir.join("ca.pem")).unwrap();
     for node in &nodes {

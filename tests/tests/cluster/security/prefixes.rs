@@ -5,10 +5,10 @@ use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch, 
 use headwater_embedded::{Choice, OpenError, Replica};
 use headwater_protocol::Consistency::Strong;
 use headwater_tests::cluster::connect;
+use headwater_tests::internal::{NodeExt, append_numbered, cli, committed, shard};
 use tokio_postgres::error::SqlState;
 
 use super::*;
-use crate::commits::support::{committed, options};
 
 const OWN: [&str; 4] = ["b/1", "b/2", "d/1", "d/2"];
 const OTHERS: [&str; 4] = ["a", "b", "c/1", "e"];
@@ -21,7 +21,7 @@ async fn start(files: &Files) -> (Node, String) {
     let mut node = files.rw();
     node.start().await;
     for name in OWN.into_iter().chain(OTHERS) {
-        append(&node, name, 0).await;
+        append_numbered(&node, name, 0).await;
     }
     (node, ann)
 }
@@ -42,7 +42,7 @@ async fn changed(watch: &mut PrefixWatch) -> Vec<String> {
 async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
     let files = Files::new();
     let (node, ann) = start(&files).await;
-    let options = Options { identity: files.trusting().user("ann", &ann), ..options(node.address()) };
+    let options = Options { identity: files.trusting().user("ann", &ann), ..node.options() };
     let client = connect(options.clone()).await;
     for (prefix, after, limit, expected, more) in [
         ("", "", 2, &OWN[..2], true),
@@ -71,14 +71,14 @@ async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
         let why = "user ann can access only shards with the prefix b/ or d/ or unused/";
         let error = Error::Denied(format!("{why}, but the commit's operation at index 2 names `{name}`"));
         assert_eq!(client.commit(&both.clone().delete(&shard(name))).await, Err(error.into()));
-        append(&node, name, 1).await;
+        append_numbered(&node, name, 1).await;
     }
     committed(&client, both).await;
     assert_eq!(changed(&mut watch).await, ["b/1", "d/1"]);
-    append(&node, "d/2", 1).await;
+    append_numbered(&node, "d/2", 1).await;
     assert_eq!(changed(&mut watch).await, ["d/2"]);
 
-    let error = Replica::open(options, crate::embedded::over(Choice::Auto)).await.err().unwrap();
+    let error = Replica::open(options, crate::fixtures::embedded::over(Choice::Auto)).await.err().unwrap();
     assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
 }
 
@@ -86,13 +86,9 @@ async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
 async fn a_prefix_that_looks_like_a_pattern_causes_a_warning() {
     let files = Files::new();
     for (prefix, warns) in [("orders/*", true), ("orders/%", true), ("a/,b/", true), ("a%2Fb/", false)] {
-        let output = headwater(&["user", "ann", "--role", "reader", "--shards", prefix]);
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(
-            String::from_utf8_lossy(&output.stderr).contains("is matched literally"),
-            warns,
-            "{prefix}"
-        );
+        let output = cli(&["user", "ann", "--role", "reader", "--shards", prefix]).run_blocking();
+        assert_eq!(output.code, 0, "{output:?}");
+        assert_eq!(output.stderr.contains("is matched literally"), warns, "{prefix}");
     }
     files.add_user("ann", "reader", "orders/*");
     let mut node = files.rw();
@@ -130,7 +126,7 @@ async fn sql_reaches_all_of_a_users_prefixes_and_nothing_else() {
         .await
         .unwrap();
     assert_eq!(session.execute("DELETE FROM consensus WHERE shard LIKE '%'", &[]).await.unwrap(), 7);
-    append(&node, "c/1", 1).await;
+    append_numbered(&node, "c/1", 1).await;
     session.batch_execute("COMMIT").await.unwrap();
     let left = node.connect().await.shards("", "", 99, Strong, PATIENCE).await.unwrap();
     assert_eq!(left.names, OTHERS.map(shard));
@@ -142,9 +138,8 @@ async fn t1_only_an_admin_of_a_prefix_changes_its_policies_and_only_its_users_li
     let (root, bob) =
         (files.user(&["root", "--role=admin"]), files.user(&["bob", "--role=admin", "--shards=b/"]));
     let (node, ann) = start(&files).await;
-    let user = |name, secret| {
-        connect(Options { identity: files.trusting().user(name, secret), ..options(node.address()) })
-    };
+    let user =
+        |name, secret| connect(Options { identity: files.trusting().user(name, secret), ..node.options() });
     let (root, bob, ann) = (user("root", &root).await, user("bob", &bob).await, user("ann", &ann).await);
     for (prefix, is_bobs) in
         [("", false), ("b", false), ("b/", true), ("b/1", true), ("c/", false), ("d/2", false)]
@@ -171,13 +166,13 @@ async fn a_view_needs_access_to_exactly_its_prefix() {
     let identity = files.trusting().user("ann", &files.add_user("ann", "reader", "flags/"));
     let mut rw = files.rw();
     rw.start().await;
-    let options = crate::embedded::options(&rw);
+    let options = rw.options();
     let reader = headwater_tests::cluster::connect(Options { identity, ..options.clone() }).await;
     let map = reader.head_map("flags/").await.unwrap();
     headwater_tests::cluster::connect(options).await.append(&shard("flags/a"), "on".into()).await.unwrap();
     assert_eq!(map.read(Consistency::Strong).await.unwrap()["flags/a"].data, "on");
     for prefix in ["", "flags", "other/"] {
-        let view = reader.open_view(prefix, crate::views::Entries::default()).await;
+        let view = reader.open_view(prefix, crate::fixtures::views::Entries::default()).await;
         for error in [view.err(), reader.head_map(prefix).await.err()] {
             assert!(
                 matches!(&error, Some(ViewError::Client(error)) if error.code() == "denied"),

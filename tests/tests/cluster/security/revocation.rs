@@ -2,11 +2,11 @@
 
 use headwater_embedded::{Choice, Options, Replica};
 use headwater_tests::cluster::connect;
+use headwater_tests::internal::{NodeExt, shard};
 use tokio::time::timeout;
 
 use super::*;
-use crate::embedded::{options, over};
-use crate::http_api::support::Http;
+use crate::fixtures::embedded::over;
 
 /// Changes the users file, and keeps the secrets.
 fn edit(files: &Files, from: &str, to: &str) {
@@ -29,13 +29,13 @@ async fn every_endpoint_follows_a_removed_narrowed_or_demoted_user() {
     let mut sessions = Vec::new();
     for (user, secret, name) in &users {
         let identity = files.trusting().user(user, secret);
-        let client = connect(Options { identity: identity.clone(), ..options(&rw) }).await;
+        let client = connect(Options { identity: identity.clone(), ..rw.options() }).await;
         client.append(&shard(name), "first".into()).await.unwrap();
         let mut watch = open(&rw, identity).await.unwrap().watch(&shard(name), Seqno::ZERO).await.unwrap();
         watch.next().await.unwrap().unwrap();
         let sql = sql(&rw, user, secret).await.unwrap();
         sql.batch_execute(&format!("BEGIN; INSERT INTO consensus VALUES ('{name}', 1, '')")).await.unwrap();
-        let mut http = Http::to(&rw).await.user(user, secret);
+        let mut http = rw.http().await.user(user, secret);
         let request = format!("POST /shards/{name} | Content-Length: 1 | Expect: 100-continue");
         assert_eq!(http.call(&request, "").await.status, 100);
         sessions.push((shard(name), client, watch, sql, http));
@@ -71,10 +71,10 @@ async fn embedded_replicas_are_detached_until_their_user_may_replicate_again() {
     let (mut rw, mut replicas) = (files.rw(), Vec::new());
     rw.set("lease", "5s").start().await;
     for transport in [Choice::Shm, Choice::Tcp] {
-        let options = Options { identity: identity.clone(), ..options(&rw) };
+        let options = Options { identity: identity.clone(), ..rw.options() };
         replicas.push(Replica::open(options, over(transport)).await.unwrap());
     }
-    let writer = connect(options(&rw)).await;
+    let writer = rw.unrecorded_client().await;
     for (from, to, attached) in [("replica", "reader", 0), ("reader", "replica", 2)] {
         edit(&files, from, to);
         rw.until_report(to, |report| {
@@ -96,7 +96,7 @@ async fn a_view_fails_its_reads_while_its_user_lacks_access() {
     let (mut rw, mut maps) = (files.rw(), Vec::new());
     rw.start().await;
     for (identity, prefix) in users {
-        let client = connect(Options { identity, ..options(&rw) }).await;
+        let client = connect(Options { identity, ..rw.options() }).await;
         maps.push(client.with_deadline(std::time::Duration::from_secs(2)).head_map(prefix).await.unwrap());
     }
     let failure = async |map: usize| maps[map].read(headwater_client::Consistency::Eventual).await.err();

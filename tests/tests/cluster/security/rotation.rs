@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use headwater_tests::internal::{NodeExt, append_numbered, cli};
+
 use super::*;
 
 /// The manual's promise: a changed file applies after this time.
@@ -11,7 +13,7 @@ async fn reload() {
 
 /// Whether the native, PostgreSQL and HTTP endpoints accept the credentials.
 async fn accepted(node: &Node, user: &str, secret: &str) -> [bool; 3] {
-    let http = node.status().await.doors.http.unwrap();
+    let http = node.http_address().await;
     let request = format!(
         "GET /metrics HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {user}:{secret}\r\nConnection: close\r\n\r\n"
     );
@@ -52,12 +54,12 @@ async fn a_replaced_or_removed_secret_fails_on_every_endpoint() {
 async fn appending_a_user_again_replaces_the_secret() {
     let files = Files::new();
     let append = || {
-        let output = headwater(&["user", "ann", "--role", "writer"]);
-        assert!(output.stderr.starts_with(b"writer on all shards;"), "{output:?}");
+        let output = cli("user ann --role writer").run_blocking();
+        assert!(output.stderr.starts_with("writer on all shards;"), "{output:?}");
         // Some editors drop the final newline.
-        let contents = [files.read("users.toml").trim_end().as_bytes(), &output.stdout].concat();
+        let contents = [files.read("users.toml").trim_end().as_bytes(), output.stdout.as_bytes()].concat();
         fs::write(files.path("users.toml"), contents).unwrap();
-        String::from_utf8(output.stderr).unwrap().split_whitespace().last().unwrap().to_owned()
+        output.stderr.split_whitespace().last().unwrap().to_owned()
     };
     let (old, mut node) = (append(), files.rw());
     node.start().await;
@@ -66,8 +68,7 @@ async fn appending_a_user_again_replaces_the_secret() {
     reload().await;
     for restarts in [false, true] {
         if restarts {
-            node.kill();
-            node.start().await;
+            node.restart().await;
         }
         assert_eq!(accepted(&node, "ann", &old).await, [false; 3]);
         assert_eq!(accepted(&node, "ann", &new).await, [true; 3]);
@@ -97,7 +98,7 @@ async fn nodes_authenticate_each_other_throughout_a_rotation_of_the_cluster_secr
         let next = (step + 1) % 2;
         let epoch = hand_over(&cluster.client().await, nodes[next].name()).await.epoch;
         assert_eq!(cluster.settled(epoch).await, next);
-        append(nodes[next], "s", step as u64).await;
+        append_numbered(nodes[next], "s", step as u64).await;
         fs::write(files.path("ro-secret"), contents).unwrap();
         reload().await;
     }
@@ -136,8 +137,9 @@ async fn a_bom_does_not_change_a_wrapped_secret_or_concatenated_users() {
         open(&node, files.trusting().user("ann", &ann)).await.unwrap();
         for file in ["plain", "marked"].map(|name| files.path(name).display().to_string()) {
             let output =
-                headwater(&["shards", "--deadline=60s", "--nodes", node.address(), "--secret-file", &file]);
-            assert!(output.status.success(), "{own}, {file}: {output:?}");
+                cli(&["shards", "--deadline=60s", "--nodes", node.address(), "--secret-file", &file])
+                    .run_blocking();
+            assert_eq!(output.code, 0, "{own}, {file}: {output:?}");
         }
     }
 }

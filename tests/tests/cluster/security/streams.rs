@@ -1,27 +1,17 @@
 //! HTTP responses that stay open while the users change.
 
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use headwater_tests::internal::{EventStream, NodeExt};
 use tokio::time::timeout;
 
 use super::*;
 
-type Events = Lines<BufReader<TcpStream>>;
-
-async fn subscribe(http: &str, user: &str, secret: &str) -> Events {
-    let mut stream = TcpStream::connect(http).await.unwrap();
-    let request = format!("GET /events HTTP/1.0\r\nAuthorization: Bearer {user}:{secret}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    BufReader::new(stream).lines()
+async fn subscribe(http: &str, user: &str, secret: &str) -> EventStream {
+    EventStream::open(http, &format!("Authorization: Bearer {user}:{secret}\r\n")).await
 }
 
 /// Waits for the next event. Returns false at the end of the stream.
-async fn has_event(events: &mut Events) -> bool {
-    while let Some(line) = events.next_line().await.unwrap() {
-        if line.starts_with("data:") {
-            return true;
-        }
-    }
-    false
+async fn has_event(events: &mut EventStream) -> bool {
+    events.next().await.is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,7 +20,7 @@ async fn an_event_stream_ends_when_its_user_is_removed_or_gets_another_secret() 
     let users = ["removed", "rotated", "kept"].map(|user| (user, files.user(&[user, "--role", "reader"])));
     let mut node = files.rw();
     node.start().await;
-    let (http, mut streams) = (node.status().await.doors.http.unwrap(), Vec::new());
+    let (http, mut streams) = (node.http_address().await, Vec::new());
     for (user, secret) in &users {
         let mut events = subscribe(&http, user, secret).await;
         assert!(has_event(&mut events).await, "{user}");

@@ -2,15 +2,17 @@
 
 use headwater_protocol::frame::OPENING_BYTES;
 use headwater_security::{Certificate, Guard, Stream};
+use headwater_tests::internal::cli;
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 
 use super::*;
 
 /// What `headwater` prints when it cannot connect over TLS.
 fn client_error(node: &Node, ca: &Path) -> String {
-    let output = headwater(&["head", "s", "--nodes", node.address(), "--tls-ca", ca.to_str().unwrap()]);
-    assert!(!output.status.success());
-    String::from_utf8(output.stderr).unwrap()
+    let output =
+        cli(&["head", "s", "--nodes", node.address(), "--tls-ca", ca.to_str().unwrap()]).run_blocking();
+    assert_ne!(output.code, 0);
+    output.stderr
 }
 
 #[tokio::test(flavor = "multi_thread")]

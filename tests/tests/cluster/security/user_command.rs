@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
+use headwater_tests::internal::cli;
+
 use super::*;
 
 #[test]
@@ -53,14 +55,15 @@ fn a_failed_edit_leaves_the_file_alone() {
         ("secret", &["ann", "--role", "reader"], "secret: line 1"),
     ] {
         let before = files.read(file);
-        let output = headwater(&[&["user", "--file", files.path(file).to_str().unwrap()], args].concat());
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
+        let output =
+            cli(&[&["user", "--file", files.path(file).to_str().unwrap()], args].concat()).run_blocking();
+        let error = &output.stderr;
+        assert!(output.code != 0 && output.stdout.is_empty(), "{output:?}");
         assert!(error.contains(expected) && !error.contains(before.trim()), "{error}");
         assert_eq!(files.read(file), before);
     }
     let missing = files.path("missing.toml");
-    let output = headwater(&["user", "--file", missing.to_str().unwrap(), "ann", "--remove"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("missing.toml does not exist"), "{output:?}");
-    assert!(!output.status.success() && !missing.exists());
+    let output = cli(&["user", "--file", missing.to_str().unwrap(), "ann", "--remove"]).run_blocking();
+    assert!(output.stderr.contains("missing.toml does not exist"), "{output:?}");
+    assert!(output.code != 0 && !missing.exists());
 }

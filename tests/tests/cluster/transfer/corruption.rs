@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
 
-use super::{connect, contents, create, headwater, succeed};
+use super::{contents, create, headwater, succeed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_fails_the_import_and_writes_nothing_to_the_shard() {
@@ -12,7 +13,7 @@ async fn corruption_fails_the_import_and_writes_nothing_to_the_shard() {
     let dir = scratch.path();
     let source = Cluster::start(&[], &[]).await;
     for name in ["a", "in/tact"] {
-        create(&connect(&source).await, name, 0, &["x".into(), "y".into(), "z".into()]).await;
+        create(&source.rw.unrecorded_client().await, name, 0, &["x".into(), "y".into(), "z".into()]).await;
     }
     succeed(&source, dir, &["export", "original"]);
     drop(source);
@@ -55,7 +56,7 @@ async fn corruption_fails_the_import_and_writes_nothing_to_the_shard() {
 async fn a_bom_is_skipped_in_the_manifest_and_kept_in_entries() {
     let (source, target) = tokio::join!(Cluster::start(&[], &[]), Cluster::start(&[], &[]));
     let dir = source.dir.path();
-    create(&connect(&source).await, "a", 0, &["\u{feff}x".into()]).await;
+    create(&source.rw.unrecorded_client().await, "a", 0, &["\u{feff}x".into()]).await;
     succeed(&source, dir, &["export", "copy"]);
     let file = dir.join("copy/_headwater-export.json");
     let manifest = format!("\u{feff}{}", std::fs::read_to_string(&file).unwrap());

@@ -8,13 +8,12 @@ use headwater_protocol::Error;
 use headwater_protocol::request::Request as V1;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::{Action, Fault, FaultyRelay, NodeExt, committed, seqno, shard as name};
 use serde_json::{Value, json};
 
-use super::interleave::{Action, Export, scanned};
+use super::contents;
+use super::interleave::{Export, scanned};
 use super::snapshot::pairs;
-use super::{connect, contents};
-use crate::commits::relay::{Fault, Relay};
-use crate::commits::support::{committed, name, seqno};
 
 async fn assert_fell_back(export: &Export, cluster: &Cluster, why: &str) {
     let Export { report, stderr, .. } = export;
@@ -26,15 +25,15 @@ async fn assert_fell_back(export: &Export, cluster: &Cluster, why: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_protocol_1() {
     let cluster = Cluster::start(&[], &[]).await;
-    committed(&connect(&cluster).await, pairs(&["a", "b/c"])).await;
-    let old = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    assert_fell_back(&Export::run(&old.address, "export .").await, &cluster, "upgrade that node").await;
+    committed(&cluster.rw.unrecorded_client().await, pairs(&["a", "b/c"])).await;
+    let old = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    assert_fell_back(&Export::run(old.address(), "export .").await, &cluster, "upgrade that node").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client, pairs(&["before-head", "before-scan", "kept"])).await;
     let why = "no prefix watches";
     let export = Export::interleaved(cluster.rw.address(), async |request| {
@@ -56,7 +55,7 @@ async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncations_that_overtake_every_scan() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client, pairs(&["busy", "idle"])).await;
     let (mut cut, mut idle_scans) = (0, 0);
     let export = Export::interleaved(cluster.rw.address(), async |request| {
@@ -78,7 +77,7 @@ async fn truncations_that_overtake_every_scan() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_is_lost_at_every_snapshot() {
     let cluster = Cluster::start(&[], &[]).await;
-    committed(&connect(&cluster).await, pairs(&["a"])).await;
+    committed(&cluster.rw.unrecorded_client().await, pairs(&["a"])).await;
     let mut is_watching = false;
     let export = Export::interleaved(cluster.rw.address(), async |request| {
         is_watching |= matches!(request, Request::WatchPrefix { .. });
@@ -95,13 +94,14 @@ async fn it_does_not_mix_two_histories() {
     for (last_scan, refuses_watch, why) in [(1, true, "no prefix watches"), (5, false, "was lost")] {
         let mut cluster = Cluster::start(&[], &[]).await;
         let [a, deleted, lost, revived, z] = &["a", "deleted", "lost", "revived", "z"].map(name);
-        committed(&connect(&cluster).await, pairs(&["revived", "z"]).append(deleted, "x")).await;
+        committed(&cluster.rw.unrecorded_client().await, pairs(&["revived", "z"]).append(deleted, "x")).await;
         cluster.rw.kill();
         let (data, backup) = (cluster.rw.data_dir(), cluster.dir.path().join("backup"));
         assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
         cluster.rw.start().await;
         let write = |data: &'static str| Commit::new().append(a, data).append(z, data);
-        committed(&connect(&cluster).await, write("old").append(lost, "old").delete(revived)).await;
+        committed(&cluster.rw.unrecorded_client().await, write("old").append(lost, "old").delete(revived))
+            .await;
         let (rw, mut scans) = (cluster.rw.address().to_owned(), 0);
         let export = Export::interleaved(&rw, async |request| {
             if refuses_watch && scans > 0 && matches!(request, Request::WatchPrefix { .. }) {
@@ -116,7 +116,7 @@ async fn it_does_not_mix_two_histories() {
                 fs::remove_dir_all(&data).unwrap();
                 fs::rename(&backup, &data).unwrap();
                 cluster.rw.start().await;
-                committed(&connect(&cluster).await, write("new").delete(deleted)).await;
+                committed(&cluster.rw.unrecorded_client().await, write("new").delete(deleted)).await;
                 // Starts a later epoch, as a failover does.
                 cluster.crash_rw().await;
             }
@@ -132,12 +132,12 @@ async fn it_does_not_mix_two_histories() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_selects_the_same_shards_with_and_without_a_snapshot() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client, pairs(&["p/a", "p/b"])).await;
     let expected = contents(&cluster).await;
     committed(&client, pairs(&["a", "p", "q"])).await;
-    let old = Relay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    for (node, is_snapshot) in [(cluster.rw.address(), true), (&old.address, false)] {
+    let old = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
+    for (node, is_snapshot) in [(cluster.rw.address(), true), (old.address(), false)] {
         let export = Export::run(node, "export . --prefix p/").await;
         assert_eq!(!export.report["lsn"].is_null(), is_snapshot);
         assert_eq!(export.contents().await, expected);

@@ -7,17 +7,17 @@ use headwater_protocol::Error;
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::{Action, NodeExt, committed, shard as name};
 use serde_json::json;
 
-use super::interleave::{Action, Export, scanned};
+use super::interleave::{Export, scanned};
 use super::snapshot::pairs;
-use super::{connect, contents, headwater, succeed};
-use crate::commits::support::{committed, name};
+use super::{contents, headwater, succeed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_omits_them_and_warns_only_if_one_limits_its_shards() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client, pairs(&["a"])).await;
     let expected = contents(&cluster).await;
     client.set_retention(&RetentionPolicy::new("").with_max_entries(9)).await.unwrap();
@@ -51,7 +51,7 @@ async fn an_export_omits_them_and_warns_only_if_one_limits_its_shards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_skips_those_that_an_earlier_release_exported() {
     let (source, target) = tokio::join!(Cluster::start(&[], &[]), Cluster::start(&[], &[]));
-    committed(&connect(&source).await, pairs(&["@pg/.renamed", "a"])).await;
+    committed(&source.rw.unrecorded_client().await, pairs(&["@pg/.renamed", "a"])).await;
     let dir = source.dir.path();
     succeed(&source, dir, &["export", "out"]);
     let manifest = dir.join("out/_headwater-export.json");
@@ -65,7 +65,7 @@ async fn an_import_skips_those_that_an_earlier_release_exported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_warns_if_one_limits_its_shards() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, dir) = (connect(&cluster).await, cluster.dir.path());
+    let (client, dir) = (cluster.rw.unrecorded_client().await, cluster.dir.path());
     committed(&client, pairs(&["@pg/s.t/a", "a", "b"])).await;
     succeed(&cluster, dir, &["export", "out"]);
     client.set_retention(&RetentionPolicy::new("").with_max_entries(9)).await.unwrap();
@@ -79,7 +79,7 @@ async fn an_import_warns_if_one_limits_its_shards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_that_cannot_read_them_warns_and_succeeds() {
     let cluster = Cluster::start(&[], &[]).await;
-    committed(&connect(&cluster).await, pairs(&["a"])).await;
+    committed(&cluster.rw.unrecorded_client().await, pairs(&["a"])).await;
     let export = Export::interleaved(cluster.rw.address(), async |request| match request {
         Request::Retention { .. } => Action::Refuse(Error::InvalidArgument("unreadable".into())),
         _ => Action::Forward,

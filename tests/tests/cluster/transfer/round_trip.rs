@@ -4,12 +4,13 @@ use bytes::Bytes;
 use headwater_client::Seqno;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX_DEFAULT, SHARD_NAME_BYTES_MAX};
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
 use tempfile::TempDir;
 
-use super::{connect, contents, create, succeed};
+use super::{contents, create, succeed};
 
 /// Names that are also directory names.
 const PLAIN: &[&str] = &[
@@ -57,7 +58,7 @@ async fn an_empty_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unusual_names() {
     let source = Cluster::start(&[], &[]).await;
-    let client = connect(&source).await;
+    let client = source.rw.unrecorded_client().await;
     let long = [255, 256, SHARD_NAME_BYTES_MAX].map(|bytes| "n".repeat(bytes));
     for name in [PLAIN, SPECIAL, &long.each_ref().map(String::as_str)].concat() {
         create(&client, name, 0, &[name.to_owned().into()]).await;
@@ -74,15 +75,14 @@ async fn empty_and_largest_entries_up_to_the_last_seqno() {
     let flags = [("entry-bytes-max", "16MiB"), ("ring-bytes", "64MiB"), ("segment-bytes", "16MiB")];
     let source = Cluster::start(&flags, &[]).await;
     let entries = [Bytes::new(), vec![0xff; ENTRY_BYTES_MAX_DEFAULT].into(), Bytes::new()];
-    create(&connect(&source).await, &"n".repeat(SHARD_NAME_BYTES_MAX), Seqno::MAX.get() - 2, &entries).await;
+    create(
+        &source.rw.unrecorded_client().await,
+        &"n".repeat(SHARD_NAME_BYTES_MAX),
+        Seqno::MAX.get() - 2,
+        &entries,
+    )
+    .await;
     round_trip(source, &flags).await;
-}
-
-async fn sql(cluster: &Cluster) -> tokio_postgres::Client {
-    let url = format!("postgres://test@{}", cluster.rw.status().await.doors.pg.unwrap());
-    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,7 +90,7 @@ async fn sql_tables() {
     let flags = [("pg-listen", "127.0.0.1:0")];
     let source = Cluster::start(&flags, &[]).await;
     let columns = "(shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))";
-    let client = sql(&source).await;
+    let client = source.rw.sql().await;
     for statement in [
         "CREATE SCHEMA s",
         &format!("CREATE TABLE s.t {columns}"),
@@ -100,7 +100,7 @@ async fn sql_tables() {
         client.batch_execute(statement).await.unwrap();
     }
     let (target, _) = round_trip(source, &flags).await;
-    let client = sql(&target).await;
+    let client = target.rw.sql().await;
     let row = client.query_one("SELECT data FROM s.t WHERE shard = 'a'", &[]).await.unwrap();
     assert_eq!(row.get::<_, &[u8]>(0), b"one");
     client.batch_execute("INSERT INTO unused VALUES ('a', 0, 'two')").await.unwrap();
@@ -128,7 +128,7 @@ proptest! {
     fn any_cluster(shards in btree_map(name(), log(), 1..60)) {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let source = Cluster::start(&[], &[]).await;
-            let client = connect(&source).await;
+            let client = source.rw.unrecorded_client().await;
             for (name, (first, entries, truncated)) in &shards {
                 let shard = create(&client, name, *first, entries).await;
                 client.truncate(&shard, Seqno::new(first + truncated).unwrap()).await.unwrap();

@@ -1,19 +1,20 @@
 //! An export is the state at one LSN, whatever happens meanwhile.
 
-use std::process::Command;
 use std::time::Duration;
 
 use headwater_client::{Commit, CommitMode, Consistency, Promotion, SnapshotReader};
 use headwater_protocol::Error;
 use headwater_protocol::v2::Request;
-use headwater_tests::cluster::{self, Cluster, PATIENCE, program};
+use headwater_tests::cluster::{self, Cluster, PATIENCE};
+use headwater_tests::internal::{
+    Action, ClusterExt, NodeExt, committed, interleave, options_at, seqno, shard as name,
+};
 use headwater_tests::proxy::{Mode, Proxy};
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::interleave::{Action, Export, interleave, scanned};
-use super::{LARGE_RECORDS, connect, contents};
-use crate::commits::support::{client, committed, name, options, seqno};
+use super::interleave::{Export, scanned};
+use super::{LARGE_RECORDS, contents};
 
 /// Appends two entries to each shard, so that the export must scan it.
 pub(super) fn pairs(shards: &[impl AsRef<str>]) -> Commit {
@@ -24,7 +25,7 @@ pub(super) fn pairs(shards: &[impl AsRef<str>]) -> Commit {
 #[tokio::test(flavor = "multi_thread")]
 async fn later_commits_and_shards_are_left_out() {
     let cluster = Cluster::start(LARGE_RECORDS, &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     // More than one response of the watch.
     let shards = Vec::from_iter((0..1100).map(|n| format!("s{n}")));
     let lsn = committed(&client, pairs(&shards)).await;
@@ -44,11 +45,9 @@ async fn later_commits_and_shards_are_left_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_text_names_the_lsn() {
     let cluster = Cluster::start(&[], &[]).await;
-    let lsn = committed(&connect(&cluster).await, pairs(&["a"])).await;
-    let mut command = Command::new(program("headwater"));
-    command.args(["--deadline", "60s", "--nodes", cluster.rw.address(), "export", "out"]);
-    let output = command.current_dir(cluster.dir.path()).output().unwrap();
-    assert!(output.stdout.ends_with(format!("; snapshot at LSN {lsn}\n").as_bytes()), "{output:?}");
+    let lsn = committed(&cluster.rw.unrecorded_client().await, pairs(&["a"])).await;
+    let output = cluster.rw.cli("export out").dir(&cluster.dir).run().await;
+    assert!(output.stdout.ends_with(&format!("; snapshot at LSN {lsn}\n")), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +59,7 @@ async fn a_removal_moves_it_to_a_later_lsn_and_only_the_difference_is_copied() {
         (Commit::new().delete(&z).recreate(&z, seqno(2), "again"), json!(["deleted"])),
     ] {
         let cluster = Cluster::start(&[], &[]).await;
-        let client = connect(&cluster).await;
+        let client = cluster.rw.unrecorded_client().await;
         let shards = ["cut", "deleted", "grown", "idle", "old", "recreated", "z"];
         committed(&client, pairs(&shards).delete(&name("old"))).await;
         let mut change = pairs(&["cut", "grown", "_headwater-export.json"])
@@ -88,7 +87,7 @@ async fn a_removal_moves_it_to_a_later_lsn_and_only_the_difference_is_copied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn it_converges_although_every_scan_follows_an_append_and_a_truncation() {
     let cluster = Cluster::start(&[], &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client, pairs(&["a", "b"].repeat(10)).append(&name("register"), "x")).await;
     let mut states = Vec::new();
     let export = Export::interleaved(cluster.rw.address(), async |request| {
@@ -108,7 +107,7 @@ async fn it_converges_although_every_scan_follows_an_append_and_a_truncation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_connection_keeps_the_pages_that_are_copied() {
     let cluster = Cluster::start(LARGE_RECORDS, &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     for byte in 0..10 {
         client.append(&name("large"), vec![byte; 1_000_000].into()).await.unwrap();
     }
@@ -131,7 +130,7 @@ async fn a_lagging_replica_does_not_serve_an_older_snapshot() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let proxy = Proxy::start(cluster.rw.address()).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     committed(&client.with_commit(CommitMode::Applied(1)), pairs(&["a"])).await;
     let (mut reads, mut lsn) = (0, None);
     let export = Export::interleaved(cluster.ros[0].address(), async |request| {
@@ -155,7 +154,7 @@ async fn a_lagging_replica_does_not_serve_an_older_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_with_data_loss_does_not_mix_two_histories() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     committed(&client.with_commit(CommitMode::Flushed(1)), pairs(&["z"])).await;
     cluster.ros[0].kill();
     let [a, lost, z] = &["a", "lost", "z"].map(name);
@@ -169,7 +168,7 @@ async fn a_failover_with_data_loss_does_not_mix_two_histories() {
         cluster.rw.pause();
         cluster.ros[0].start().await;
         client.promote(&Promotion { rw_is_fenced: true, ..Promotion::default() }).await.unwrap();
-        let promoted = cluster::connect(options(cluster.ros[0].address())).await;
+        let promoted = cluster::connect(cluster.ros[0].options()).await;
         lsn = Some(committed(&promoted, Commit::new().append(a, "new").append(z, "new")).await);
         cluster.rw.kill();
         Action::Disconnect
@@ -189,7 +188,7 @@ fn overloaded() -> Action {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overloaded_node_is_retried() {
     let cluster = Cluster::start(&[], &[]).await;
-    let lsn = committed(&connect(&cluster).await, pairs(&["a"])).await;
+    let lsn = committed(&cluster.rw.unrecorded_client().await, pairs(&["a"])).await;
     let (mut watches, mut scans) = (0, 0);
     let export = Export::interleaved(cluster.rw.address(), async |request| {
         let count = match request {
@@ -208,7 +207,7 @@ async fn an_overloaded_node_is_retried() {
 async fn a_reader_stops_retrying_at_its_deadline() {
     let cluster = Cluster::start(&[], &[]).await;
     let open = async |relay: &str| {
-        let client = cluster::connect(options(relay)).await.with_deadline(Duration::from_millis(200));
+        let client = cluster::connect(options_at(relay)).await.with_deadline(Duration::from_millis(200));
         timeout(PATIENCE, SnapshotReader::open(&client, "")).await.unwrap().err().unwrap()
     };
     let refuse = async |request| match request {
@@ -222,7 +221,7 @@ async fn a_reader_stops_retrying_at_its_deadline() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_page_counts_as_progress_between_lost_connections() {
     let cluster = Cluster::start(LARGE_RECORDS, &[]).await;
-    let client = connect(&cluster).await;
+    let client = cluster.rw.unrecorded_client().await;
     for byte in 0..10 {
         client.append(&name("large"), vec![byte; 1_000_000].into()).await.unwrap();
     }

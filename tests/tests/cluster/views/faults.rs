@@ -1,9 +1,11 @@
 //! Views on lagging and lost nodes, and after lost writes.
 
 use headwater_client::{CommitMode, Promotion};
+use headwater_tests::internal::{NodeExt, committed, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;
+use crate::fixtures::views::{Entries, assert_waits, list, write};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn v3_a_strong_read_waits_for_a_lagging_ro_or_leaves_it() {
@@ -11,7 +13,7 @@ async fn v3_a_strong_read_waits_for_a_lagging_ro_or_leaves_it() {
     cluster.add_ro_of(proxy.address(), "tcp").await;
     // The first of the link's two connections carries the log.
     let log = proxy.accepted() - 2;
-    let (any, ro) = (connect(options(cluster.ros[0].address())).await, on(&cluster.ros[0]).await);
+    let (any, ro) = (cluster.ros[0].unrecorded_client().await, cluster.ros[0].reader().await);
     let (view, moving) = (Entries::default().open(&ro).await, Entries::default().open(&any).await);
     let (map, moving_map) = (ro.head_map("v/").await.unwrap(), any.head_map("v/").await.unwrap());
     proxy.set(Mode::HeldFromUpstream(log));
@@ -36,7 +38,7 @@ async fn v3_a_strong_read_waits_for_a_lagging_ro_or_leaves_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v5_lost_writes_rebuild_a_view_and_fail_a_commit_that_depends_on_them() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let (client, state) = (connect(options(cluster.rw.address())).await, Entries::default());
+    let (client, state) = (cluster.rw.unrecorded_client().await, Entries::default());
     write(&client.with_commit(CommitMode::Flushed(1)), "v/kept").await;
     let (view, map) = (state.open(&client).await, client.head_map("v/").await.unwrap());
     cluster.ros[0].kill();
@@ -60,7 +62,7 @@ async fn v5_lost_writes_rebuild_a_view_and_fail_a_commit_that_depends_on_them() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_opens_without_an_rw_and_outlasts_an_outage() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let writer = connect(options(cluster.rw.address())).await;
+    let writer = cluster.rw.unrecorded_client().await;
     write(&writer.with_commit(CommitMode::Applied(1)), "v/a").await;
     cluster.rw.kill();
     let client = writer.with_deadline(Duration::from_secs(2));

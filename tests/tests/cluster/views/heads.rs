@@ -2,13 +2,17 @@
 
 use std::cell::Cell;
 
+use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::{NodeExt, committed, seqno, shard as name};
+
 use super::*;
+use crate::fixtures::views::{Entries, list};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_map_starts_from_many_large_and_evicted_heads() {
     let cluster = Cluster::start(&[("memory-quota", "2MiB")], &[]).await;
     let (client, names) =
-        (on(&cluster.rw).await, Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}")))));
+        (cluster.rw.reader().await, Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}")))));
     for (number, names) in names.chunks(5).enumerate() {
         let data = |index| vec![number as u8; if index == 0 { 6000 } else { 900 }];
         let commit = names
@@ -33,7 +37,7 @@ async fn a_map_starts_from_many_large_and_evicted_heads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn constant_truncates_starve_no_view_and_split_no_commit() {
     let cluster = Cluster::start(&[STATE_ONLY, ("fsync", "off")], &["shm"]).await;
-    let (client, is_done) = (on(&cluster.ros[0]).await, Cell::new(false));
+    let (client, is_done) = (cluster.ros[0].reader().await, Cell::new(false));
     let replace = async |number| {
         let commit =
             [("v/large", 10_000), ("v/small", 1)].iter().fold(Commit::new(), |commit, (shard, bytes)| {
@@ -70,11 +74,7 @@ async fn the_maps_of_new_clients_spread_over_the_ros() {
     // Clients with the same addresses know the ROs in the same order.
     let nodes = Vec::from_iter(cluster.nodes().map(|node| node.address().to_owned()));
     for _ in 0..40 {
-        connect(Options { nodes: nodes.clone(), ..options(cluster.rw.address()) })
-            .await
-            .head_map("v/")
-            .await
-            .unwrap();
+        connect(Options { nodes: nodes.clone(), ..cluster.rw.options() }).await.head_map("v/").await.unwrap();
     }
     assert_eq!(
         Vec::from_iter(served().await.iter().zip(&before).map(|(after, before)| after > before)),

@@ -1,50 +1,16 @@
 //! Strong reads that use an embedded replica in place of a sync.
 
 use headwater_client::view_internal;
-use headwater_embedded::{Choice, ReadLeaseState, Replica, ReplicaOptions, blocking};
+use headwater_embedded::{Choice, Replica, blocking};
 use headwater_harness::files::snapshot_all;
+use headwater_tests::internal::threads::{Trace, named};
+use headwater_tests::internal::{NodeExt, shard as name};
 
 use super::*;
-use crate::embedded::{over, start};
-
-/// Waits until a strong read completes without a round trip to its node.
-async fn until_local(view: &View<Entries>) {
-    eventually("a read is local", async || {
-        list(view, Strong).await;
-        view.try_read(Strong).map(drop)
-    })
-    .await;
-}
-
-/// Asserts that a view whose node is silent serves strong reads exactly until its prefix changes.
-pub(crate) async fn assert_needs_no_node(mut keep: ReplicaOptions) {
-    let (cluster, writer) = start(&[("embedded-read-leases", "on")]).await;
-    keep.prefixes = vec!["unrelated/".into()];
-    let replica = Replica::open(crate::embedded::options(&cluster.rw), keep).await.unwrap();
-    let is_ready = async || (replica.status().read_lease != ReadLeaseState::Waiting).then_some(());
-    eventually("it has its lease, if any", is_ready).await;
-    let (proxy, reader) = proxied(&cluster.rw).await;
-    let view =
-        view_internal::view(&reader, "v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
-    let (shard, other) = (name("v/a"), name("other"));
-    for (commit, expected) in [
-        (Commit::new().append(&shard, ""), &["v/a 0"][..]),
-        (Commit::new().append(&other, "").append(&shard, ""), &["v/a 0", "v/a 1"]),
-        (Commit::new().truncate(&shard, seqno(1)), &["v/a 1"]),
-        (Commit::new().delete(&shard), &[]),
-    ] {
-        until_local(&view).await;
-        proxy.set(Mode::Held);
-        let lsn = write(&writer, "other").await;
-        replica.head(&name("unrelated/"), AtLeast(lsn)).await.unwrap();
-        assert_eq!(view.read(AtLeast(lsn)).await.unwrap().lsn(), lsn);
-        list(&view, Strong).await;
-        committed(&writer, commit).await;
-        assert_waits(&view, Strong).await;
-        proxy.set(Mode::Open);
-        assert_eq!(list(&view, Strong).await, expected);
-    }
-}
+use crate::fixtures::embedded::{over, start};
+use crate::fixtures::views::{
+    Entries, assert_needs_no_node, assert_waits, list, proxied, until_local, write,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn v4_an_unchanged_prefix_needs_no_node() {
@@ -57,13 +23,13 @@ async fn v4_an_unchanged_prefix_needs_no_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v4_a_replica_that_lacks_a_write_serves_no_read() {
     let (cluster, writer) = start(&[]).await;
-    let replica = Replica::open(options(cluster.rw.address()), over(Choice::Shm)).await.unwrap();
+    let replica = Replica::open(cluster.rw.options(), over(Choice::Shm)).await.unwrap();
     let (proxy, reader) = proxied(&cluster.rw).await;
     let view =
         view_internal::view(&reader, "v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
     until_local(&view).await;
-    let shippers = crate::threads::named(cluster.rw.pid(), &["ship-embedded"]);
-    let Some(_stalled) = crate::threads::Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {
+    let shippers = named(cluster.rw.pid(), &["ship-embedded"]);
+    let Some(_stalled) = Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {
         return;
     };
     proxy.set(Mode::Held);
@@ -81,8 +47,8 @@ async fn v5_a_new_link_does_not_confirm_a_view_from_before_a_rollback() {
     cluster.rw.kill();
     snapshot_all(&cluster.rw.data_dir(), backup.path()).unwrap();
     cluster.rw.start().await;
-    let replica = Replica::open(options(cluster.rw.address()), over(Choice::Shm)).await.unwrap();
-    let (client, barrier) = (on(&cluster.rw).await, replica.local_barrier("v/").unwrap());
+    let replica = Replica::open(cluster.rw.options(), over(Choice::Shm)).await.unwrap();
+    let (client, barrier) = (cluster.rw.reader().await, replica.local_barrier("v/").unwrap());
     let view = replica.open_view("v/", Entries::default()).await.unwrap();
     let lost = write(&client, "v/lost").await;
     until_local(&view).await;
@@ -103,7 +69,7 @@ async fn v5_a_new_link_does_not_confirm_a_view_from_before_a_rollback() {
 async fn threads_share_the_views_of_a_blocking_replica() {
     let (cluster, _) = start(&[]).await;
     tokio::task::block_in_place(|| {
-        let replica = blocking::Replica::open(options(cluster.rw.address()), over(Choice::Shm)).unwrap();
+        let replica = blocking::Replica::open(cluster.rw.options(), over(Choice::Shm)).unwrap();
         let (view, map) =
             (replica.open_view("v/", Entries::default()).unwrap(), replica.head_map("v/").unwrap());
         let run = |shard: &str| {
@@ -127,9 +93,9 @@ async fn threads_share_the_views_of_a_blocking_replica() {
 async fn v4_an_ro_with_a_lease_fetches_nothing_for_a_pending_write_to_another_prefix() {
     let (mut cluster, writer) = start(&[]).await;
     let holder = cluster.ro("holder", cluster.rw.address(), "tcp");
-    crate::read_leases::add_holder(&mut cluster, holder).await;
+    crate::fixtures::read_leases::add_holder(&mut cluster, holder).await;
     cluster.add_ro("tcp").await;
-    let view = Entries::default().open(&on(&cluster.ros[0]).await).await;
+    let view = Entries::default().open(&cluster.ros[0].reader().await).await;
     for count in 1..20 {
         write(&writer, "v/a").await;
         assert_eq!(list(&view, Strong).await.len(), count);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use headwater_tests::cluster::Cluster;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use super::reference::{Reference, failure};
@@ -13,7 +14,6 @@ use super::transaction::{Commit, Executed, Transaction};
 use super::wire::Connection;
 use super::workload::{self, Workload};
 use super::{Counts, has_entry_lsns};
-use crate::pg_address;
 
 const SESSIONS: usize = 4;
 /// This session connects to the RO, and only reads.
@@ -60,7 +60,7 @@ impl<'a> Run<'a> {
         counts: &'a mut Counts,
     ) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let (rw, ro) = (pg_address(&cluster.rw).await, pg_address(&cluster.ros[0]).await);
+        let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
         let database = if seed.is_multiple_of(2) { SHARED } else { "created" };
         if database != SHARED {
             Connection::open(&rw, SHARED).await.run("CREATE DATABASE created").await;

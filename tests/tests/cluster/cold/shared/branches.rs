@@ -4,10 +4,11 @@ use std::path::Path;
 
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
+use headwater_tests::internal::{ClusterExt, NodeExt, cli, committed, delete_files, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;
-use crate::archive::support::{delete, headwater};
+use crate::fixtures::history::{SHARDS, assert_serves, data, fill};
 
 /// The archive's directories, oldest epoch first.
 fn directories(backup: &Backup) -> Vec<PathBuf> {
@@ -48,7 +49,7 @@ async fn rolled_back(backup: &Backup, format: &str) -> (Cluster, PathBuf) {
     let copy = cluster.dir.path().join("copy");
     copy_all(&cluster.rw.data_dir(), &copy).unwrap();
     cluster.rw.start().await;
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     for first in (20..200).step_by(2) {
         let entries = [first, first + 1].into_iter().flat_map(|seqno| {
             SHARDS.map(|shard| (name(shard), Bytes::from_iter(data(shard, seqno).iter().map(|byte| !byte))))
@@ -81,9 +82,9 @@ async fn a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_b
     let ro = join(&cluster, &backup, |ro| ro).await;
     assert_serves(&ro, 0..200).await;
     let hold = Path::new(&backup.place).join("hold");
-    delete(hold.exists().then_some(hold));
+    delete_files(hold.exists().then_some(hold));
     assert_fails(&backup, &["archive", "prune", "--keep", "0s"], 1, abandoned_name).await;
-    let (code, found) = headwater(&[], &["archive", "verify", &backup.place]).await;
+    let (code, found) = cli(&["archive", "verify", &backup.place]).json().await;
     assert!(code != 0 && found.to_string().contains(abandoned_name), "{found}");
 
     cluster.rw.pause();
@@ -133,8 +134,7 @@ async fn a7_a_restarted_rw_leaves_no_branch_until_an_ro_follows_it() {
 
     cluster.rw.start().await;
     cluster.rw.logged("archiving starts once enough ROs follow this RW").await;
-    cluster.rw.terminate();
-    assert!(cluster.rw.exited().await.success());
+    cluster.rw.shut_down().await;
     assert!(cluster.rw.log().contains("it has archived nothing"));
     assert_eq!(directories(&backup), before);
 
@@ -191,7 +191,7 @@ async fn a7_verify_finds_a_history_file_of_another_branch() {
     fs::write(&other, &contents).unwrap();
     assert_fails(&backup, &["archive", "verify"], 6, "mixes two branches").await;
     // Once the log is pruned, only the other history files contradict it.
-    delete([&other]);
+    delete_files([&other]);
     backup.prune(0).await;
     backup.verify(0).await;
     fs::write(&other, &contents).unwrap();
@@ -222,7 +222,9 @@ async fn a7_neither_a_prune_nor_an_rw_takes_over_the_objects_of_another_cluster(
         .iter()
         .filter(|other| **other != dir)
         .for_each(|other| fs::remove_dir_all(other).unwrap());
-    delete(fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file()));
+    delete_files(
+        fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file()),
+    );
     share(&mut other.rw, &first).start().await;
     until_archive_error(&other.rw, "belongs to the cluster").await;
     assert_eq!((directories(&first), first.files()), (vec![dir], files));

@@ -8,22 +8,20 @@ use headwater_client::{ClientError, RetentionPolicy};
 use headwater_protocol::Error;
 use headwater_protocol::status::ProblemKind::OffloadFailing;
 use headwater_tests::cluster::until_resumed;
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, S3Fault, S3Proxy, seqno, shard as name, until_cleared, until_shown,
+};
 use headwater_tests::promotion::hand_over;
 use headwater_tests::s3::S3;
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::archive::s3_proxy::{Fault, S3Proxy};
 use crate::cold::replicas::age;
-use crate::degraded::{cleared, shown};
-use crate::feed::{assert_filled, on, read};
-
-fn through<'a>(node: &'a mut Node, address: &str) -> &'a mut Node {
-    S3::variables(address).into_iter().fold(node, |node, (name, value)| node.set_variable(name, value))
-}
+use crate::fixtures::feed::{assert_filled, read};
+use crate::fixtures::history::{assert_entries, assert_serves, data, files, fill};
 
 /// Fails the reads of history files, and counts those of more than a byte.
-fn fail_reads(proxy: &S3Proxy, fault: Fault) -> Arc<AtomicUsize> {
+fn fail_reads(proxy: &S3Proxy, fault: S3Fault) -> Arc<AtomicUsize> {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = count.clone();
     proxy.inject(move |request| {
@@ -38,27 +36,26 @@ fn fail_reads(proxy: &S3Proxy, fault: Fault) -> Arc<AtomicUsize> {
 async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_rw() {
     let server = S3::start().await;
     let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
-    let mut cluster =
-        start(&backup, |rw| through(rw, server.address()).set("log-keep-bytes", "128KiB")).await;
+    let mut cluster = start(&backup, |rw| rw.use_s3(server.address()).set("log-keep-bytes", "128KiB")).await;
     let end = age(&cluster).await;
     offloaded(&cluster.rw).await;
 
-    fail_reads(&proxy, Fault::Status(403));
-    let ro = join(&cluster, &backup, |ro| through(ro, &proxy.address)).await;
-    let head = direct(&ro).await.head(&name("a"), Strong, PATIENCE).await.unwrap();
+    fail_reads(&proxy, S3Fault::Status(403));
+    let ro = join(&cluster, &backup, |ro| ro.use_s3(proxy.address())).await;
+    let head = ro.direct().await.head(&name("a"), Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data, data("a", end - 1));
-    let refused = direct(&ro).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap_err();
+    let refused = ro.direct().await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap_err();
     assert!(matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. })), "{refused}");
-    shown(&ro, OffloadFailing).await;
-    let status = history(&ro).await;
+    until_shown(&ro, OffloadFailing).await;
+    let status = ro.history_status().await;
     assert!(
         status.offloaded_files > 0 && (status.fetched_bytes, status.corrupt_files) == (0, 0),
         "{status:?}"
     );
     proxy.inject(|_| None);
     assert_serves(&ro, 0..end).await;
-    assert_filled(&read(&on(&ro).await, "", Beginning).await, 0..end);
-    cleared(&ro, OffloadFailing).await;
+    assert_filled(&read(&ro.reader().await, "", Beginning).await, 0..end);
+    until_cleared(&ro, OffloadFailing).await;
 
     hand_over(&cluster.client().await, ro.address()).await;
     cluster.rw = ro;
@@ -74,7 +71,7 @@ async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_
     assert_serves(&full, 0..end + 100).await;
 
     let bytes = (50..end + 100).map(|seqno| data("b", seqno).len() as u64).sum();
-    let client = client(&cluster).await;
+    let client = cluster.unrecorded_client().await;
     client.set_retention(&RetentionPolicy::new("b").with_max_bytes(bytes)).await.unwrap();
     let lowest = async || client.scan(&name("b"), seqno(0), 1, Strong).await.unwrap().entries[0].seqno.get();
     assert_eq!(
@@ -87,7 +84,7 @@ async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_
 async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
     let server = S3::start().await;
     let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
-    let mut cluster = start(&backup, |rw| through(rw, &proxy.address).unset("offload-above")).await;
+    let mut cluster = start(&backup, |rw| rw.use_s3(proxy.address()).unset("offload-above")).await;
     fill(&cluster, 0..200).await;
     until(&cluster.rw, "it has files", |status| status.files > 1).await;
     cluster.rw.kill();
@@ -95,7 +92,7 @@ async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
     let refuse = |file: &PathBuf| {
         let object = name_of(file).to_string();
         proxy.inject(move |request| {
-            (request.starts_with("GET") && request.contains(&object)).then_some(Fault::Status(403))
+            (request.starts_with("GET") && request.contains(&object)).then_some(S3Fault::Status(403))
         });
     };
 
@@ -119,16 +116,15 @@ async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
 async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
     let server = S3::start().await;
     let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
-    let mut cluster =
-        start(&backup, |rw| through(rw, &proxy.address).set_variable("AWS_TIMEOUT", "1h")).await;
-    let ro = join(&cluster, &backup, |ro| through(ro, server.address())).await;
+    let mut cluster = start(&backup, |rw| rw.use_s3(proxy.address()).set_variable("AWS_TIMEOUT", "1h")).await;
+    let ro = join(&cluster, &backup, |ro| ro.use_s3(server.address())).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
     // Unlike scans, the feed leaves nothing in the cache.
-    assert_filled(&read(&on(&cluster.rw).await, "", Beginning).await, 0..200);
-    let (hung, mut waiting) = (fail_reads(&proxy, Fault::NoResponse), JoinSet::new());
+    assert_filled(&read(&cluster.rw.reader().await, "", Beginning).await, 0..200);
+    let (hung, mut waiting) = (fail_reads(&proxy, S3Fault::NoResponse), JoinSet::new());
     for _ in 0..10 {
-        let (connection, client) = (direct(&cluster.rw).await, on(&cluster.rw).await);
+        let (connection, client) = (cluster.rw.direct().await, cluster.rw.reader().await);
         waiting.spawn(async move { drop(connection.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await) });
         waiting.spawn(async move { drop(read(&client, "", Beginning).await) });
     }
@@ -138,21 +134,20 @@ async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
     let middle = archived(&cluster.rw).await;
     fill(&cluster, 200..600).await;
     let before = until(&cluster.rw, "the new entries are on the disk", |status| status.entries > 2000).await;
-    let scan = direct(&cluster.rw).await.scan(&name("a"), seqno(200), 400, Strong, PATIENCE).await.unwrap();
+    let scan = cluster.rw.direct().await.scan(&name("a"), seqno(200), 400, Strong, PATIENCE).await.unwrap();
     assert_entries("a", &scan.entries, 200..600);
-    assert_filled(&read(&on(&cluster.rw).await, "", AfterLsn(middle)).await, 200..600);
-    assert!(history(&cluster.rw).await.read_bytes > before.read_bytes);
+    assert_filled(&read(&cluster.rw.reader().await, "", AfterLsn(middle)).await, 200..600);
+    assert!(cluster.rw.history_status().await.read_bytes > before.read_bytes);
     drop(waiting);
 
-    proxy.inject(|_| Some(Fault::NoResponse));
+    proxy.inject(|_| Some(S3Fault::NoResponse));
     hand_over(&cluster.client().await, ro.address()).await;
     let mut old = std::mem::replace(&mut cluster.rw, ro);
     old.attached().await;
-    old.terminate();
-    assert!(old.exited().await.success());
+    old.shut_down().await;
     old.set_variable("AWS_TIMEOUT", "1s").start().await;
     old.attached().await;
-    direct(&old).await.head(&name("a"), Strong, PATIENCE).await.unwrap();
+    old.direct().await.head(&name("a"), Strong, PATIENCE).await.unwrap();
     proxy.inject(|_| None);
     until(&old, "it offloads again", |status| status.offloaded_bytes > 1_500_000).await;
     assert_serves(&old, 0..600).await;
@@ -162,11 +157,11 @@ async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
 async fn a6_after_a_timeout_only_probes_wait_for_the_bucket() {
     let server = S3::start().await;
     let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
-    let cluster = start(&backup, |rw| through(rw, &proxy.address).set_variable("AWS_TIMEOUT", "3s")).await;
+    let cluster = start(&backup, |rw| rw.use_s3(proxy.address()).set_variable("AWS_TIMEOUT", "3s")).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
-    let scan = async || direct(&cluster.rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await;
-    let hung = fail_reads(&proxy, Fault::NoResponse);
+    let scan = async || cluster.rw.direct().await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await;
+    let hung = fail_reads(&proxy, S3Fault::NoResponse);
     assert!(scan().await.is_err());
     let requests = hung.load(Relaxed);
     assert!(scan().await.is_err() && hung.load(Relaxed) == requests);
@@ -184,9 +179,9 @@ async fn a8_an_unanswered_request_fails_no_read_and_renewed_credentials_take_eff
     };
     renew("expired");
     let cluster = start(&backup, |rw| {
-        through(rw, &proxy.address).set_variable(id_name, "").set_variable(secret_name, "");
+        rw.use_s3(proxy.address()).set_variable(id_name, "").set_variable(secret_name, "");
         // If the file were ignored, the node would request a role's credentials there.
-        rw.set_variable("AWS_METADATA_ENDPOINT", format!("http://{}", proxy.address));
+        rw.set_variable("AWS_METADATA_ENDPOINT", format!("http://{}", proxy.address()));
         rw.set_variable("AWS_PROFILE", "").set_variable("AWS_WEB_IDENTITY_TOKEN_FILE", "");
         rw.set_variable("AWS_SHARED_CREDENTIALS_FILE", file.path()).set_variable("AWS_TIMEOUT", "1h")
     })
@@ -200,9 +195,9 @@ async fn a8_an_unanswered_request_fails_no_read_and_renewed_credentials_take_eff
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
     proxy.inject(move |request| {
-        (request.contains("bytes=4-") && counted.fetch_add(1, Relaxed) == 0).then_some(Fault::NoResponse)
+        (request.contains("bytes=4-") && counted.fetch_add(1, Relaxed) == 0).then_some(S3Fault::NoResponse)
     });
-    let scan = direct(&cluster.rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap();
+    let scan = cluster.rw.direct().await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap();
     assert_entries("a", &scan.entries, 0..1);
     assert!(requests.load(Relaxed) >= 2);
 }

@@ -7,13 +7,15 @@ use headwater_client::{ClientError, FeedError, FeedStart};
 use headwater_embedded::Replica;
 use headwater_protocol::status::ProblemKind;
 use headwater_protocol::{Consistency, Error};
-use headwater_tests::cluster::{connect, program};
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, archived_objects, cli, delete_files, flip_bit, seqno, shard as name,
+};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::archive::support::{delete, flip_bit, objects, rfc3339};
 use crate::cold::replicas::outrun_log;
-use crate::commits::support::options;
+use crate::fixtures::archive::rfc3339;
+use crate::fixtures::history::{SHARDS, assert_entries, assert_serves, corrupt_first_file, fill};
 
 fn short_log(node: &mut Node) -> &mut Node {
     node.set("log-keep-bytes", "128KiB")
@@ -21,7 +23,7 @@ fn short_log(node: &mut Node) -> &mut Node {
 
 /// Checks that the node refuses to read the seqnos `lost`, and serves `kept`.
 async fn assert_lacks(node: &Node, shard: &str, lost: &[u64], kept: Range<u64>) {
-    let connection = direct(node).await;
+    let connection = node.direct().await;
     let scan = async |from| connection.scan(&name(shard), seqno(from), 100_000, Strong, PATIENCE).await;
     for from in lost {
         let result = scan(*from).await.map(|scan| scan.entries.len());
@@ -43,7 +45,7 @@ async fn assert_matches(node: &Node, report: &Value, end: u64) {
         let kept = first_kept(report, shard);
         assert_lacks(node, shard, &[0, kept - 1], kept..end).await;
     }
-    assert_eq!(history(node).await.corrupt_files, 1);
+    assert_eq!(node.history_status().await.corrupt_files, 1);
 }
 
 async fn salvage(backup: &Backup, node: &Node, flags: &[&str]) -> Value {
@@ -53,10 +55,8 @@ async fn salvage(backup: &Backup, node: &Node, flags: &[&str]) -> Value {
 }
 
 fn assert_suggests_salvage(backup: &Backup, to: &Path, code: i32) {
-    let output =
-        Command::new(program("headwater")).args(["restore", &backup.place, "--to"]).arg(to).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(code) && error.contains("--salvage"), "{error}");
+    let output = cli(&["restore", &backup.place, "--to"]).arg(to).run_blocking().expect_code(code);
+    assert!(output.stderr.contains("--salvage"), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +70,7 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
     fill(&cluster, 22..80).await;
     assert_eq!(offloaded(&cluster.rw).await.offloaded_files, 1);
     cluster.rw.kill();
-    delete(backup.files());
+    delete_files(backup.files());
     cluster.rw.start().await;
     until(&cluster.rw, "it finds the loss", |status| status.corrupt_files == 1).await;
     fill(&cluster, 80..160).await;
@@ -85,16 +85,16 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
     }
     for node in [&cluster.rw, &lagging, &full] {
         assert_lacks(node, "a", &[22], 80..end).await;
-        assert!(history(node).await.corrupt_files > 0);
+        assert!(node.history_status().await.corrupt_files > 0);
     }
     // It had the only copy of these entries, and only in memory. It had not applied the last one.
     assert_entries(
         "a",
-        &direct(&lagging).await.scan(&name("a"), seqno(0), 22, Strong, PATIENCE).await.unwrap().entries,
+        &lagging.direct().await.scan(&name("a"), seqno(0), 22, Strong, PATIENCE).await.unwrap().entries,
         0..22,
     );
     let last = SHARDS[SHARDS.len() - 1];
-    let scan = direct(&lagging).await.scan(&name(last), seqno(21), 1, Strong, PATIENCE).await.unwrap();
+    let scan = lagging.direct().await.scan(&name(last), seqno(21), 1, Strong, PATIENCE).await.unwrap();
     assert_entries(last, &scan.entries, 21..22);
     lagging.logged("continuing without history that the RW has lost").await;
     assert!(cluster.rw.report().await.archive.unwrap().error.is_some());
@@ -112,7 +112,7 @@ async fn h7_a_corrupt_file_without_a_copy_stops_no_join() {
     ro.start().await;
     ro.attached().await;
     assert_lacks(&ro, "a", &[0], end - 1..end).await;
-    assert_eq!(history(&ro).await.corrupt_files, 1);
+    assert_eq!(ro.history_status().await.corrupt_files, 1);
 
     // The second flip repairs the RW's file, and the RO then fetches it.
     cluster.rw.kill();
@@ -124,7 +124,7 @@ async fn h7_a_corrupt_file_without_a_copy_stops_no_join() {
 
 /// Checks that a feed from the beginning fails without delivering a change.
 async fn assert_feed_fails(node: &Node) {
-    let reader = connect(options(node.address())).await.with_deadline(Duration::from_millis(300));
+    let reader = node.unrecorded_client().await.with_deadline(Duration::from_millis(300));
     let mut feed = reader.feed("a", FeedStart::Beginning, Strong);
     let error = loop {
         match feed.next().await {
@@ -143,8 +143,8 @@ async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file()
     cluster.rw.kill();
     corrupt_first_file(&cluster.rw);
     cluster.rw.start().await;
-    let (shard, writer) = (name("a"), client(&cluster).await);
-    let embedded = Replica::open(crate::embedded::options(&cluster.rw), Default::default()).await.unwrap();
+    let (shard, writer) = (name("a"), cluster.unrecorded_client().await);
+    let embedded = Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     let mut ro = cluster.ro("diskless", cluster.rw.address(), "tcp");
     ro.set("data-dir", "none").start().await;
     ro.attached().await;
@@ -197,10 +197,9 @@ async fn h7_a_lagging_ro_without_a_disk_keeps_the_only_copy_of_entries_until_it_
     let end = outrun_log(&cluster, &cluster.rw, end).await;
     ro.resume();
     ro.logged("this node's memory may have the only copy").await;
-    let scan = direct(&ro).await.scan(&name("a"), seqno(0), 200, Consistency::Eventual, PATIENCE).await;
+    let scan = ro.direct().await.scan(&name("a"), seqno(0), 200, Consistency::Eventual, PATIENCE).await;
     assert_entries("a", &scan.unwrap().entries, 0..200);
-    ro.kill();
-    ro.start().await;
+    ro.restart().await;
     ro.attached().await;
     assert_lacks(&ro, "a", &[0], end - 1..end).await;
 }
@@ -210,7 +209,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     let (original, new) = (Backup::new(), Backup::new());
     let mut cluster = start(&original, short_log).await;
     let idle = name("idle");
-    client(&cluster).await.append(&idle, "head".into()).await.unwrap();
+    cluster.unrecorded_client().await.append(&idle, "head".into()).await.unwrap();
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
     original.make_prunable(&cluster.rw, Lsn::ZERO).await;
@@ -219,8 +218,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     let first = original.files().remove(0);
     damage(&first);
 
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster { rw: Node::rw(dir.path(), "rw"), ros: Vec::new(), dir };
+    let mut cluster = Cluster::stopped(&[]);
     assert_suggests_salvage(&original, &cluster.rw.data_dir(), code);
     let flags = if is_shared { &["--offload-to", &new.place][..] } else { &[] };
     let report = salvage(&original, &cluster.rw, flags).await;
@@ -244,13 +242,9 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
         assert_matches(node, &report, 260).await;
     }
     assert_feed_fails(&ro).await;
-    let exported = Command::new(program("headwater"))
-        .args(["--deadline", "300ms", "--nodes", ro.address(), "export"])
-        .arg(cluster.dir.path().join("export"))
-        .output();
-    let (status, error) =
-        exported.map(|output| (output.status, String::from_utf8(output.stderr).unwrap())).unwrap();
-    assert!(!status.success() && error.contains(".parquet"), "{error}");
+    let export = cli("--deadline 300ms export").arg(cluster.dir.path().join("export"));
+    let output = export.nodes(ro.address()).run().await;
+    assert!(output.code != 0 && output.stderr.contains(".parquet"), "{output:?}");
 
     new.next_checkpoint(&cluster.rw).await;
     let mut again = Node::rw(cluster.dir.path(), "again");
@@ -258,7 +252,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     again.start().await;
     assert_matches(&again, &report, 260).await;
 
-    let (writer, kept) = (client(&cluster).await, first_kept(&report, "a"));
+    let (writer, kept) = (cluster.unrecorded_client().await, first_kept(&report, "a"));
     for shard in SHARDS {
         writer.truncate(&name(shard), seqno(first_kept(&report, shard))).await.unwrap();
     }
@@ -274,7 +268,7 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     new.run(&["restore", "--to", complete.data_dir().to_str().unwrap()], 0).await;
     complete.start().await;
     assert_lacks(&complete, "a", &[], kept..340).await;
-    let scan = direct(&complete).await.scan(&idle, seqno(0), 9, Strong, PATIENCE).await.unwrap();
+    let scan = complete.direct().await.scan(&idle, seqno(0), 9, Strong, PATIENCE).await.unwrap();
     assert_eq!(Vec::from_iter(scan.entries.into_iter().map(|entry| entry.data)), ["head", "next"]);
 }
 
@@ -285,7 +279,7 @@ async fn h7_a_salvage_restores_all_but_a_corrupt_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn h7_a_salvage_offloads_all_but_a_missing_file() {
-    salvages(|file| delete([file]), 1, true).await;
+    salvages(|file| delete_files([file]), 1, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,7 +296,7 @@ async fn a_salvage_ends_at_corrupt_log_and_uses_the_log_in_place_of_other_damage
     fill(&cluster, 102..104).await;
     let end = archived(&cluster.rw).await.to_string();
     cluster.rw.kill();
-    flip_bit(objects(backup.place.as_ref(), ".log").last().unwrap());
+    flip_bit(archived_objects(backup.place.as_ref(), ".log").last().unwrap());
     flip_bit(&backup.files()[0]);
 
     let now = rfc3339(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
@@ -319,7 +313,7 @@ async fn a_salvage_ends_at_corrupt_log_and_uses_the_log_in_place_of_other_damage
         assert_serves(&node, 0..102).await;
         // The last restore has no checkpoint to start from.
         if index == 1 {
-            objects(backup.place.as_ref(), ".checkpoint").iter().for_each(|file| flip_bit(file));
+            archived_objects(backup.place.as_ref(), ".checkpoint").iter().for_each(|file| flip_bit(file));
         }
     }
 }

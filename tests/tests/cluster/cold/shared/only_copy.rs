@@ -2,10 +2,11 @@
 
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
+use headwater_tests::internal::{NodeExt, cli, delete_files, flip_bit, seqno, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;
-use crate::archive::support::{delete, flip_bit, headwater};
+use crate::fixtures::history::{assert_serves, corrupt_first_file, files, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a1_a_file_stays_while_its_archived_copy_is_corrupt() {
@@ -20,7 +21,7 @@ async fn a1_a_file_stays_while_its_archived_copy_is_corrupt() {
     assert!(until_error(&cluster.rw, &format!("{} is corrupt", copy.display())).await.offloaded_files > 0);
     assert!(files(&cluster.rw)[0].exists());
     assert_serves(&cluster.rw, 0..200).await;
-    delete([copy]);
+    delete_files([copy]);
     offloaded(&cluster.rw).await;
     assert_serves(&cluster.rw, 0..200).await;
 }
@@ -32,12 +33,12 @@ async fn a2_a_node_with_a_full_copy_repairs_the_archive_and_the_archive_repairs_
     let mut full = join(&cluster, &backup, |ro| ro.unset("offload-above")).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
-    delete([&backup.files()[0]]);
+    delete_files([&backup.files()[0]]);
     cluster.rw.logged("history file repaired").await;
     offloaded(&cluster.rw).await;
     backup.verify(0).await;
     assert_serves(&cluster.rw, 0..200).await;
-    assert_eq!(history(&full).await.offloaded_files, 0);
+    assert_eq!(full.history_status().await.offloaded_files, 0);
     full.kill();
 
     cluster.rw.kill();
@@ -45,7 +46,7 @@ async fn a2_a_node_with_a_full_copy_repairs_the_archive_and_the_archive_repairs_
         Vec::from_iter(files(&cluster.rw).iter().map(|file| file.with_extension("parquet.offloaded")));
     let intact = fs::read(&stubs[0]).unwrap();
     fs::write(&stubs[0], [&[!intact[0]], &intact[1..]].concat()).unwrap();
-    delete([&stubs[1]]);
+    delete_files([&stubs[1]]);
     cluster.rw.start().await;
     eventually("the stub is rewritten", async || (fs::read(&stubs[0]).ok()? == intact).then_some(())).await;
     offloaded(&cluster.rw).await;
@@ -60,7 +61,7 @@ async fn a2_the_archive_can_be_moved_or_given_up_but_not_forgotten() {
     offloaded(&cluster.rw).await;
     let rw = &mut cluster.rw;
     rw.kill();
-    let (code, checked) = headwater(&[], &["wal", "check", rw.data_dir().to_str().unwrap()]).await;
+    let (code, checked) = cli(&["wal", "check", rw.data_dir().to_str().unwrap()]).json().await;
     assert!(code == 0 && checked["offloaded_files"].as_u64() > Some(0), "{checked}");
     for (flag, error) in [("archive", "needs `archive`"), ("offload-above", "must stay set")] {
         rw.unset(flag).spawn();
@@ -69,8 +70,8 @@ async fn a2_the_archive_can_be_moved_or_given_up_but_not_forgotten() {
 
     share(rw, &new).start().await;
     assert!(until_error(rw, "change it back").await.corrupt_files > 0);
-    assert!(direct(rw).await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.is_err());
-    let stubs = history(rw).await.offloaded_files;
+    assert!(rw.direct().await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.is_err());
+    let stubs = rw.history_status().await.offloaded_files;
     fill(&cluster, 200..270).await;
     eventually("a new file is uploaded", async || new.files().pop()).await;
     cluster.crash_rw().await;
@@ -117,14 +118,14 @@ async fn a2_a_restored_cluster_never_depends_on_the_original_archive() {
     let restore = ["restore", "--to", &to, "--offload-to", &new.place];
     original.run(&restore, 0).await;
     // As if it had been interrupted, after an attempt from another archive.
-    delete(headwater_wal::checkpoint::list(to.as_ref()).unwrap().iter().map(|(_, file)| file));
+    delete_files(headwater_wal::checkpoint::list(to.as_ref()).unwrap().iter().map(|(_, file)| file));
     fs::remove_dir_all(shared.data_dir().join(layers::DIRECTORY)).unwrap();
     let first = new.files().remove(0);
     let foreign = layers::LayerName::new(name_of(&first).range(), name_of(&first).horizon, 1);
     let foreign = first.with_file_name(foreign.to_string());
     fs::rename(first, &foreign).unwrap();
     original.run(&restore, 1).await;
-    delete([foreign]);
+    delete_files([foreign]);
     original.run(&restore, 0).await;
     assert!(size(&new.files()) > 500_000 && !files(&shared)[0].exists());
     drop(original);
@@ -163,7 +164,7 @@ async fn a2_a_prune_spares_the_files_of_a_cluster_that_has_diverged_from_the_arc
     backup.prune(1).await;
     assert_serves(&original, 0..200).await;
     original.kill();
-    delete([hold]);
+    delete_files([hold]);
     backup.prune(0).await;
 }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::{Child, Command};
 
-use headwater_tests::cluster::{eventually, report_skipped};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
+use crate::cluster::{eventually, report_skipped};
+
 /// The ids of the threads with one of these names. The kernel keeps 15 bytes of a name.
-pub(crate) fn named(pid: u32, names: &[&str]) -> Vec<String> {
+pub fn named(pid: u32, names: &[&str]) -> Vec<String> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let has_name = |task: &fs::DirEntry| {
         fs::read_to_string(task.path().join("comm")).is_ok_and(|name| names.contains(&name.trim()))
@@ -18,20 +19,20 @@ pub(crate) fn named(pid: u32, names: &[&str]) -> Vec<String> {
 }
 
 /// A field of `/proc/THREAD/FILE`.
-pub(crate) fn field(thread: &str, file: &str, name: &str) -> String {
+pub fn field(thread: &str, file: &str, name: &str) -> String {
     let text = fs::read_to_string(format!("/proc/{thread}/{file}")).unwrap();
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().trim().into()
 }
 
 /// An attached `strace`.
-pub(crate) struct Trace {
+pub struct Trace {
     strace: Child,
     output: NamedTempFile,
 }
 
 impl Trace {
     /// `None`, and a reported skip, if this host does not allow it.
-    pub(crate) async fn attach(threads: &[String], expression: &str) -> Option<Trace> {
+    pub async fn attach(threads: &[String], expression: &str) -> Option<Trace> {
         let (output, mut command) = (NamedTempFile::new().unwrap(), Command::new("strace"));
         let stderr = NamedTempFile::new().unwrap();
         let messages = || fs::read_to_string(stderr.path()).unwrap();
@@ -53,7 +54,7 @@ impl Trace {
     }
 
     /// Detaches, and returns how often each system call began.
-    pub(crate) fn calls(mut self) -> BTreeMap<String, usize> {
+    pub fn calls(mut self) -> BTreeMap<String, usize> {
         kill_process(Pid::from_child(&self.strace), Signal::TERM).unwrap();
         self.strace.wait().unwrap();
         let mut calls = BTreeMap::new();

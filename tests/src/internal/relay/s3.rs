@@ -4,24 +4,35 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use headwater_tests::s3::S3;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
+use super::Relay;
+use crate::s3::S3;
+
+/// An upload that has reached the proxy.
 #[derive(Clone)]
-pub(crate) struct Put {
-    pub(crate) path: String,
-    pub(crate) body_bytes: usize,
-    pub(crate) request: Vec<u8>,
+#[non_exhaustive]
+pub struct Put {
+    /// The path and query of its URL.
+    pub path: String,
+    /// The length of its body.
+    pub body_bytes: usize,
+    /// The whole request.
+    pub request: Vec<u8>,
 }
 
+/// What the proxy does instead of forwarding a request.
 #[derive(Clone, Copy)]
-pub(crate) enum Fault {
+#[non_exhaustive]
+pub enum S3Fault {
+    /// Responds with this status code.
     Status(u16),
+    /// Keeps the connection open, and never responds.
     NoResponse,
 }
 
-type Rule = Box<dyn FnMut(&str) -> Option<Fault> + Send>;
+type Rule = Box<dyn FnMut(&str) -> Option<S3Fault> + Send>;
 
 #[derive(Default)]
 struct State {
@@ -30,48 +41,51 @@ struct State {
     bytes_per_second: Option<u32>,
 }
 
-pub(crate) struct S3Proxy {
-    pub(crate) address: String,
+/// A running proxy. Dropping it closes its connections.
+pub struct S3Proxy {
+    relay: Relay,
     state: Arc<Mutex<State>>,
 }
 
 impl S3Proxy {
-    pub(crate) async fn start(server: &S3) -> S3Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = S3Proxy { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
-        let (server, state) = (server.address().to_owned(), proxy.state.clone());
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, server.clone(), state.clone()));
-            }
-        });
-        proxy
+    /// Listens on a free loopback port.
+    pub async fn start(server: &S3) -> S3Proxy {
+        let state = Arc::<Mutex<State>>::default();
+        let shared = state.clone();
+        let relay =
+            Relay::start(server.address(), move |client, server| serve(client, server, shared.clone()));
+        S3Proxy { relay: relay.await, state }
     }
 
-    pub(crate) fn uploads(&self, suffix: &str) -> Vec<Put> {
+    /// Where it listens.
+    pub fn address(&self) -> &str {
+        self.relay.address()
+    }
+
+    /// The uploads so far whose paths end with `suffix`.
+    pub fn uploads(&self, suffix: &str) -> Vec<Put> {
         self.state.lock().unwrap().puts.iter().filter(|put| put.path.ends_with(suffix)).cloned().collect()
     }
 
-    /// `rule` sees the first 8 KiB of each request.
-    pub(crate) fn inject(&self, rule: impl FnMut(&str) -> Option<Fault> + Send + 'static) {
+    /// Sets the rule that selects the faults. It sees the first 8 KiB of each request.
+    pub fn inject(&self, rule: impl FnMut(&str) -> Option<S3Fault> + Send + 'static) {
         self.state.lock().unwrap().rule = Some(Box::new(rule));
     }
 
     /// Limits each direction of each connection.
-    pub(crate) fn throttle(&self, bytes_per_second: u32) {
+    pub fn throttle(&self, bytes_per_second: u32) {
         self.state.lock().unwrap().bytes_per_second = Some(bytes_per_second);
     }
 }
 
-async fn serve(mut client: TcpStream, server: String, state: Arc<Mutex<State>>) -> io::Result<()> {
-    let (responses, to_server) = TcpStream::connect(server).await?.into_split();
-    client.set_nodelay(true)?;
+async fn serve(mut client: TcpStream, server: TcpStream, state: Arc<Mutex<State>>) -> io::Result<()> {
+    let (responses, to_server) = server.into_split();
     let (requests, to_client) = client.split();
     let fault = tokio::select! {
         ended = copy(responses, to_client, &state) => return ended,
         fault = forward(requests, to_server, &state) => fault?,
     };
-    let Fault::Status(status) = fault else { return std::future::pending().await };
+    let S3Fault::Status(status) = fault else { return std::future::pending().await };
     let body = format!("<Error><RequestId>{}</RequestId></Error>", client.peer_addr()?.port());
     let head = format!("HTTP/1.1 {status} Error\r\nconnection: close\r\ncontent-length: {}", body.len());
     client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await
@@ -82,7 +96,7 @@ async fn forward(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     state: &Mutex<State>,
-) -> io::Result<Fault> {
+) -> io::Result<S3Fault> {
     let mut from = BufReader::new(from);
     loop {
         let mut head = String::new();

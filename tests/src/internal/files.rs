@@ -1,0 +1,59 @@
+//! Lists and damages the files of nodes and archives.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::cluster::report_skipped;
+use crate::small_disk::SmallDisk;
+
+fn children(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("cannot list {}: {error}", dir.display()));
+    let mut paths = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
+    paths.sort();
+    paths
+}
+
+/// The files directly in `dir` that have this extension, in order.
+pub fn files_in(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut paths = children(dir);
+    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+    paths
+}
+
+/// All files in `dir` and its subdirectories, in order.
+pub fn files_under(dir: &Path) -> Vec<PathBuf> {
+    let files = |path: PathBuf| if path.is_dir() { files_under(&path) } else { vec![path] };
+    children(dir).into_iter().flat_map(files).collect()
+}
+
+/// The objects of an archive whose names end with `suffix`, by epoch and LSN.
+pub fn archived_objects(archive: &Path, suffix: &str) -> Vec<PathBuf> {
+    let mut paths = Vec::from_iter(children(archive).iter().flat_map(|epoch| children(epoch)));
+    paths.retain(|path| path.to_str().unwrap().ends_with(suffix));
+    paths
+}
+
+/// The LSN in the name of a segment, a checkpoint or an archived object.
+pub fn start_lsn(file: &Path) -> u64 {
+    file.file_name().unwrap().to_str().unwrap()[..20].parse().unwrap()
+}
+
+/// Deletes files, which must exist.
+pub fn delete_files(files: impl IntoIterator<Item = impl AsRef<Path>>) {
+    files.into_iter().for_each(|file| fs::remove_file(file).unwrap());
+}
+
+/// Flips a bit in the middle of a file. A second call undoes the first.
+pub fn flip_bit(file: &Path) {
+    let mut bytes = fs::read(file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+/// Mounts a disk of this size at `path`. Returns `None`, and reports a skip, if this host does not allow it.
+pub fn mount_small_disk(path: &Path, bytes: u64) -> Option<SmallDisk> {
+    SmallDisk::mount(path, bytes)
+        .map_err(|why| report_skipped(format_args!("a small disk cannot be mounted here: {why}")))
+        .ok()
+}
