@@ -284,10 +284,7 @@ async fn archiving_resumes_after_an_outage() {
     fs::write(&archive, "").unwrap();
     writer.write(900).await;
     cluster.rw.logged("cannot archive the log").await;
-    let log_files = || {
-        let files = fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
-        files.filter(|path| path.extension().is_some_and(|e| e == "wal")).count()
-    };
+    let log_files = || cluster.rw.files("wal").len();
     // The limit covers two checkpoint intervals, `log-keep-bytes` and the preallocated segments.
     writer.write_slowly_while("the log does not stay bounded", || log_files() >= 20).await;
     writer

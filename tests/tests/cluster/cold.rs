@@ -1,4 +1,4 @@
-//! History beyond memory, rules H1 to H11 of `docs/internals/rules.md`. This file has the shared helpers.
+//! History beyond memory, rules H1 to H11 of `docs/internals/rules.md`.
 
 mod limits;
 mod archive;

@@ -1,4 +1,5 @@
-//! Clusters of real processes, one module per topic.
+//! Clusters of real processes, one module per topic. Topics share only the test kit, `headwater_tests::internal`, and
+//! the module `fixtures`.
 //!
 //! The table shows where each fault is tested. Its first six rows are the hazards of shipping a log before
 //! flushing it. Names without a slash are modules of this crate.

@@ -140,8 +140,7 @@ async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts()
         0: INSERT INTO consensus VALUES ('seen', 1, ''), ('grown', 1, ''), ('cut', 1, ''), ('new', 0, '')
         0: DELETE FROM consensus WHERE shard IN ('cut', 'gone') AND sequence_number < 1";
     play(&mut both, script).await;
-    let files = std::fs::read_dir(cluster.rw.data_dir()).unwrap().map(|file| file.unwrap().path());
-    let needed = files.filter(|path| path.extension().is_some_and(|it| it == "wal")).min().unwrap();
+    let needed = cluster.rw.files("wal").remove(0);
     for seqno in (0..5_000).take_while(|_| needed.exists()) {
         play(&mut both, &format!("0: INSERT INTO consensus VALUES ('filler', {seqno}, '{:8000}')", "")).await;
     }

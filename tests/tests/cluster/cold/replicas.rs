@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
-use headwater_protocol::Lsn;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, mount_small_disk, seqno, shard as name};
+use headwater_tests::internal::{
+    ClusterExt, NodeExt, committed, mount_small_disk, seqno, shard as name, start_lsn,
+};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::Mode;
 use headwater_wal::checkpoint;
@@ -21,13 +22,12 @@ pub(super) const SHORT_LOG: [(&str, &str); 3] =
 /// Appends from `seqno` on, until `node` has deleted all the log that the RW has now. Returns the next seqno.
 pub(super) async fn outrun_log(cluster: &Cluster, node: &Node, mut seqno: u64) -> u64 {
     let end = cluster.rw.status().await.positions.flushed.unwrap();
-    let start_of =
-        |file: fs::DirEntry| file.file_name().to_str()?.strip_suffix(".wal")?.parse().ok().map(Lsn::new);
+
     eventually("the log is deleted", async || {
         fill(cluster, seqno..seqno + 10).await;
         seqno += 10;
         tokio::time::sleep(Duration::from_millis(100)).await;
-        (fs::read_dir(node.data_dir()).unwrap().flatten().filter_map(start_of).min()? > end).then_some(seqno)
+        (start_lsn(node.files("wal").first()?) > end.get()).then_some(seqno)
     })
     .await
 }

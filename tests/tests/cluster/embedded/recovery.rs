@@ -79,8 +79,7 @@ async fn it_copies_again_after_its_segments_were_deleted() {
     let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
     let replica = Replica::open(proxied, over(Choice::Tcp)).await.unwrap();
     proxy.set(Mode::Cut);
-    let files = cluster.rw.data_dir().read_dir().unwrap().map(|file| file.unwrap().path());
-    let first = files.filter(|path| path.extension() == Some("wal".as_ref())).min().unwrap();
+    let first = cluster.rw.files("wal").remove(0);
     let writer = cluster.rw.unrecorded_client().await;
     eventually("the first segment is deleted", async || {
         writer.truncate(&shard("s"), fill(&writer).await).await.unwrap();

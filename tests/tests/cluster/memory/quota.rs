@@ -3,7 +3,7 @@
 use headwater_protocol::status::ProblemKind::MemoryFull;
 use headwater_protocol::{Consistency, ErrorKind};
 use headwater_tests::internal::{
-    NodeExt, connect_sql, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
+    NodeExt, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
 };
 use tokio::task::JoinSet;
 
@@ -170,10 +170,10 @@ async fn open_sql_transactions_are_rejected_instead_of_aborting() {
     let mut rw = rw(dir.path());
     rw.limit_memory("rw-node", 'd', with_stacks(128));
     rw.set("pg-listen", "127.0.0.1:0").start().await;
-    let url = format!("postgres://me@{}/any", rw.pg_address().await);
+
     let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
     for n in 0..160 {
-        let client = connect_sql(&url.parse().unwrap()).await.unwrap();
+        let client = rw.sql().await;
         client.batch_execute("BEGIN").await.unwrap();
         match client.execute("INSERT INTO consensus VALUES ($1, 0, $2)", &[&n.to_string(), &data]).await {
             Ok(_) => open.push(client),

@@ -5,7 +5,7 @@ use std::fs;
 use futures_util::future::join_all;
 use headwater_client::{Consistency, FeedStart};
 use headwater_protocol::request::Request;
-use headwater_tests::internal::{Http, NodeExt, connect_sql, seqno, shard as name, with_stacks};
+use headwater_tests::internal::{Http, NodeExt, seqno, shard as name, with_stacks};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::clients::paused;
@@ -57,8 +57,7 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
     http.get("/shards").await.ok();
     let mut feed = rw.http().await.stream("/feed?prefix=none&follow=false").await;
     while feed.next().await.is_some() {}
-    let url = format!("postgres://me@{}/any", rw.pg_address().await);
-    let sql = connect_sql(&url.parse().unwrap()).await.unwrap();
+    let sql = rw.sql().await;
 
     let mut idle = Vec::new();
     loop {

@@ -2,26 +2,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, eventually, free_port};
-use headwater_tests::internal::{Http, NodeExt};
+use headwater_tests::internal::{Http, NodeExt, Process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::API;
 
-struct Nginx(Child);
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
-/// Starts nginx in front of `nodes`, and returns its port.
-async fn nginx(dir: &Path, nodes: [&str; 3]) -> (Nginx, u16) {
+/// Starts nginx in front of `nodes`, and returns its port. `scripts/install-deps --browser` installs it.
+async fn nginx(dir: &Path, nodes: [&str; 3]) -> (Process, u16) {
     let (port, home) = (free_port(), dir.to_str().unwrap());
     let mut site = include_str!("../../../../deploy/nginx/headwater.conf")
         .replace("8080", &format!("127.0.0.1:{port}"))
@@ -37,15 +29,12 @@ async fn nginx(dir: &Path, nodes: [&str; 3]) -> (Nginx, u16) {
     );
     fs::write(dir.join("conf"), settings).unwrap();
     fs::write(dir.join("index.html"), "<body>").unwrap();
-    let child = Command::new("nginx")
-        .env("PATH", std::env::var("PATH").unwrap() + ":/usr/sbin")
-        .args(["-p", home, "-c", "conf", "-e", "stderr"])
-        .stdin(Stdio::null())
-        .spawn()
-        .map(Nginx)
-        .expect("nginx is missing: run scripts/install-deps --browser");
+    let mut command = Command::new("nginx");
+    command.env("PATH", std::env::var("PATH").unwrap() + ":/usr/sbin");
+    let process =
+        Process::spawn(command.args(["-p", home, "-c", "conf", "-e", "stderr"]).stdin(Stdio::null()));
     eventually("nginx listens", async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
-    (child, port)
+    (process, port)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use headwater_client::{Client, CommitMode, Options, Promotion, ReadFrom};
-use headwater_tests::cluster::connect;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, options_at, shard as name};
+use headwater_client::{Client, CommitMode, Promotion};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, reader_at, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
@@ -61,9 +60,7 @@ async fn a_lagging_node_repeats_nothing_and_completes_no_earlier_state() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let proxy = Proxy::start(cluster.rw.address()).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let on = |address| {
-        connect(Options { read_from: ReadFrom::Named, forward_to_rw: false, ..options_at(address) })
-    };
+    let on = |address| reader_at(address);
     let (rw, ro) = (on(cluster.rw.address()).await, on(cluster.ros[0].address()).await);
     write_pairs(&rw.with_commit(CommitMode::Applied(1)), 1).await;
     proxy.set(Mode::Held);

@@ -4,7 +4,7 @@ use headwater_client::{ChangeKind, Outcome, PrefixCursor, PrefixEvent, PrefixWat
 use headwater_embedded::Replica;
 use headwater_protocol::Lsn;
 use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, connect_sql, seqno, shard as name};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 use tokio_postgres::IsolationLevel;
 use tokio_postgres::error::SqlState;
@@ -128,8 +128,7 @@ async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
     write(&client, "jobs/1", "old", 1).await;
     let before = write(&client, "s/1", "old", 3).await;
     let (export, _) = SnapshotReader::open(&client, "s/").await.unwrap();
-    let url = format!("postgres://me@{}/any", cluster.rw.pg_address().await);
-    let mut sql = connect_sql(&url.parse().unwrap()).await.unwrap();
+    let mut sql = cluster.rw.sql().await;
     let snapshot =
         sql.build_transaction().isolation_level(IsolationLevel::RepeatableRead).start().await.unwrap();
     let select = |filter| format!("SELECT data FROM consensus WHERE shard {filter}");
