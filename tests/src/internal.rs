@@ -1,4 +1,16 @@
-//! The test kit: what the process tests of every topic share. `docs/internals/testing.md` has an example.
+//! The test kit: what the process tests of every topic share.
+//!
+//! ```no_run
+//! use headwater_tests::cluster::Cluster;
+//! use headwater_tests::internal::{NodeExt, assert_head};
+//!
+//! async fn a_write_survives_a_crash() {
+//!     let mut cluster = Cluster::start(&[("commit", "flushed:1")], &["tcp"]).await;
+//!     cluster.rw.cli("append orders first").expect_json(0).await;
+//!     cluster.crash_rw().await;
+//!     assert_head(&cluster.ros[0], "orders", 0).await;
+//! }
+//! ```
 //!
 //! | To | Use |
 //! | --- | --- |

@@ -171,6 +171,7 @@ async fn an_interrupted_checkpoint_transfer_resumes() {
     proxy.set(Mode::HeldAfter(4 << 20));
     let mut ro = cluster.ro("ro0", proxy.address(), "tcp");
     ro.spawn();
+    eventually("it has created its data directory", async || ro.data_dir().exists().then_some(())).await;
     let partial = || ro.files("partial").first().map(|path| path.metadata().unwrap().len());
     eventually("some of it is there", || std::future::ready(partial().filter(|bytes| *bytes > 1 << 20)))
         .await;
