@@ -43,6 +43,7 @@ use std::time::Instant;
 
 use headwater_attach::{AttachError, Peer};
 use headwater_node::config::Switch;
+use headwater_node::internal::host_settings;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
@@ -170,8 +171,8 @@ pub fn run(
         state: state.clone(),
         peer,
         transport: config.transport,
-        rdma_tos: host.rdma_tos(),
-        busy_poll: host.busy_poll(),
+        rdma_tos: host_settings(host).rdma_tos,
+        busy_poll: host_settings(host).busy_poll.unwrap_or_default(),
         read_lease,
         durable,
         archive,

@@ -1,11 +1,40 @@
 //! Superseded public items. The product does not call them.
 
 use headwater_archive::Archive;
+use headwater_node::config::Setting;
+use headwater_node::internal::settings::released_settings;
 use headwater_node::{Host, Server};
 use headwater_protocol::formats;
 use headwater_wal::{EpochOptions, LogState};
 
 use crate::{Config, Ended, HeldLease, LeaderLease, RwError};
+
+impl Config {
+    /// The settings of the first releases, and their help.
+    #[deprecated(note = "the node uses the settings' declarations")]
+    pub const SETTINGS: [Setting; 10] = released_settings::<Config, 10>([
+        "segment_bytes",
+        "ring_bytes",
+        "entry_bytes_max",
+        "in_flight_max",
+        "shard_slots",
+        "page_slots",
+        "page_entries",
+        "lease",
+        "commit",
+        "commit_when_short",
+    ]);
+
+    /// The settings that were added up to release 1cc7b16e.
+    #[deprecated(note = "the node uses the settings' declarations")]
+    pub const MORE_SETTINGS: &[Setting] = &released_settings::<Config, 5>([
+        "read_lease_duration",
+        "embedded_max",
+        "embedded_read_leases",
+        "log_format_max",
+        "retention_every",
+    ]);
+}
 
 #[deprecated(note = "use `run_epoch`")]
 #[doc(hidden)]

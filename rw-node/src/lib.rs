@@ -74,7 +74,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
 use headwater_node::config::Switch;
-use headwater_node::internal::configured_addresses;
+use headwater_node::internal::{configured_addresses, host_settings};
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
@@ -222,8 +222,8 @@ pub fn run_epoch(
         closing: closing.clone(),
         pending_links,
         verbs,
-        rdma_tos: host.rdma_tos(),
-        busy_poll: host.busy_poll(),
+        rdma_tos: host_settings(host).rdma_tos,
+        busy_poll: host_settings(host).busy_poll.unwrap_or_default(),
         members,
         promised_max: Default::default(),
         refused_history: Default::default(),

@@ -3,6 +3,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod config;
+mod host;
 mod lookups;
 mod messages;
 pub(crate) mod planned;

@@ -1,18 +1,20 @@
 //! Node settings. Flags override `HEADWATER_*` variables, which override the TOML file.
 
 mod common;
-mod help;
-mod load;
+pub(crate) mod declare;
+pub(crate) mod host;
+pub(crate) mod load;
 mod log_filter;
+pub(crate) mod values;
 
 use headwater_settings::{SettingError, de};
 use serde_json::Value;
 use thiserror::Error;
 
 #[allow(deprecated)]
-pub use crate::compat::config::{load, load_with_sources};
+pub use crate::compat::config::{Group, load, load_grouped, load_with_sources};
 pub use common::{Anonymous, Common, Fsync, Switch};
-pub use load::{load_grouped, set_version};
+pub use load::set_version;
 pub(crate) use log_filter::LogFilter;
 
 /// An invalid configuration. The text names the setting.
@@ -41,21 +43,5 @@ impl Setting {
             Ok(Some(default)) => format!("{summary} [default: {}]", default.replace(".0 ", "")),
             _ => summary.into(),
         }
-    }
-}
-
-/// Settings that `--help` lists under one heading.
-#[non_exhaustive]
-pub struct Group {
-    /// The heading.
-    pub heading: &'static str,
-    /// The settings' keys in their order, separated by spaces.
-    pub keys: &'static str,
-}
-
-impl Group {
-    /// A group with these values.
-    pub const fn new(heading: &'static str, keys: &'static str) -> Group {
-        Group { heading, keys }
     }
 }

@@ -19,6 +19,7 @@ use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
 use crate::config::Common;
+use crate::internal::settings::{HostSettings, Settings};
 use crate::memory::Memory;
 use crate::native::held_port::HeldPort;
 use crate::native::session::Limits;
@@ -55,31 +56,23 @@ pub struct Host {
     control: Runtime,
     listener: Runtime,
     memory: Memory,
-    rdma_tos: Option<u8>,
-    busy_poll: Duration,
-    scrub_every: Option<Duration>,
-    disk_headroom: Option<u64>,
-    feed_wal: bool,
+    pub(crate) settings: HostSettings,
     pub(crate) configured_addresses: Vec<String>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
 
 impl Host {
-    /// The default of [`Host::scrub_every`].
-    pub const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
-
     /// Starts the runtimes, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
     pub fn start(common: Common) -> Result<(Host, Server, Endpoints), ServerError> {
-        Host::start_with_threads(common, None)
+        Host::start_with(common, HostSettings::defaults())
     }
 
-    /// Like [`Host::start`], with this number of session threads unless it is `None`.
-    pub fn start_with_threads(
+    pub(crate) fn start_with(
         mut common: Common,
-        threads: Option<NonZero<usize>>,
+        settings: HostSettings,
     ) -> Result<(Host, Server, Endpoints), ServerError> {
         // Installing an RDMA device must not disable encryption.
         if common.rdma == "auto" && (common.tls_cert.is_some() || common.tls_ca.is_some()) {
@@ -88,9 +81,9 @@ impl Host {
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
-        let runtime =
-            start_runtime("sessions", threads.map_or_else(session_threads, NonZero::get), STACK_BYTES)
-                .map_err(failed("cannot start the session threads"))?;
+        let threads = settings.session_threads.map_or_else(session_threads, NonZero::get);
+        let runtime = start_runtime("sessions", threads, STACK_BYTES)
+            .map_err(failed("cannot start the session threads"))?;
         let control = start_runtime("control", 1, SMALL_STACK_BYTES)
             .map_err(failed("cannot start the control thread"))?;
         let listener = start_runtime("listener", 1, SMALL_STACK_BYTES)
@@ -135,11 +128,7 @@ impl Host {
                 listener,
                 memory: Memory::default(),
                 configured_addresses: Vec::new(),
-                rdma_tos: None,
-                busy_poll: Duration::ZERO,
-                scrub_every: Some(Host::SCRUB_EVERY),
-                disk_headroom: None,
-                feed_wal: true,
+                settings,
                 listen,
                 held_port: Mutex::default(),
             },
@@ -172,56 +161,6 @@ impl Host {
     /// Sets the memory budget, for the listeners and roles that start later.
     pub fn set_memory(&mut self, memory: Memory) {
         self.memory = memory;
-    }
-
-    /// The type of service of RDMA links. `None` leaves it to the system.
-    pub fn rdma_tos(&self) -> Option<u8> {
-        self.rdma_tos
-    }
-
-    /// Sets the type of service of RDMA links, for the roles that start later.
-    pub fn set_rdma_tos(&mut self, tos: Option<u8>) {
-        self.rdma_tos = tos;
-    }
-
-    /// How long replication threads poll after the last record.
-    pub fn busy_poll(&self) -> Duration {
-        self.busy_poll
-    }
-
-    /// Sets that time, for the roles that start later.
-    pub fn set_busy_poll(&mut self, busy_poll: Duration) {
-        self.busy_poll = busy_poll;
-    }
-
-    /// The interval at which the node verifies its files; `None` if it does not.
-    pub fn scrub_every(&self) -> Option<Duration> {
-        self.scrub_every
-    }
-
-    /// Sets the scrub interval, for the roles that start later.
-    pub fn set_scrub_every(&mut self, every: Option<Duration>) {
-        self.scrub_every = every;
-    }
-
-    /// Whether feeds read the WAL.
-    pub fn feed_wal(&self) -> bool {
-        self.feed_wal
-    }
-
-    /// Sets that, for the roles that start later.
-    pub fn set_feed_wal(&mut self, is_on: bool) {
-        self.feed_wal = is_on;
-    }
-
-    /// The disk space that appends leave free; `None` if the node derives it.
-    pub fn disk_headroom(&self) -> Option<u64> {
-        self.disk_headroom
-    }
-
-    /// Sets the headroom, for the roles that start later.
-    pub fn set_disk_headroom(&mut self, bytes: Option<u64>) {
-        self.disk_headroom = bytes;
     }
 
     /// Removes a stale ready file. Call it only after the data directory is locked.

@@ -1,6 +1,30 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
-use crate::Host;
+use crate::config::Common;
+use crate::{Endpoints, Host, Server, ServerError};
+use settings::HostSettings;
+
+/// What a crate needs to declare settings and to load them.
+pub mod settings {
+    pub use crate::__declare_settings as declare_settings;
+    pub use crate::compat::config::released_settings;
+    pub use crate::config::declare::{Declaration, Section, Settings};
+    pub use crate::config::host::{BUSY_POLL_MAX, HostSettings};
+    pub use crate::config::load::load_declared;
+    pub use crate::config::values::{
+        duration_or_off, off_or_within, require, show_duration, show_duration_or_off, within,
+    };
+}
+
+/// Like [`Host::start`], with `settings` in place of their defaults.
+pub fn start_host(common: Common, settings: HostSettings) -> Result<(Host, Server, Endpoints), ServerError> {
+    Host::start_with(common, settings)
+}
+
+/// The settings with which `host` was started, besides [`Host::common`].
+pub fn host_settings(host: &Host) -> &HostSettings {
+    &host.settings
+}
 
 /// The addresses in the settings `peers` and `rw`. The node looks there for members whose address is unknown (F24).
 pub fn configured_addresses(host: &Host) -> &[String] {

@@ -1,174 +1,212 @@
 //! All settings of a node.
 
-mod help;
+mod values;
 mod warnings;
 
 use std::ffi::OsString;
-use std::num::NonZero;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_http::ApiOptions;
-use headwater_node::Host;
-use headwater_node::config::{Common, ConfigError, load_grouped};
+use headwater_node::config::{Common, ConfigError, Switch};
+use headwater_node::internal::settings::{
+    BUSY_POLL_MAX, Declaration, HostSettings, Settings, declare_settings, load_declared, show_duration,
+};
 use headwater_node::memory::Quota;
-use headwater_rdma::BUSY_POLL_MAX;
-use headwater_settings::{Given, InvalidValue, bytes, de, is_off, list, number, switch};
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use headwater_settings::{Given, de, list, switch};
 
 use crate::Program;
-use help::{ALL_SETTINGS, GROUPS};
-
-const SCRUB_EVERY: RangeInclusive<Duration> =
-    Duration::from_millis(10)..=Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The default of `etcd_ttl`.
 pub(crate) const ETCD_TTL: Duration = Duration::from_secs(5);
 
-/// A node's settings for every role. Not `Debug`: `etcd` may contain a password.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Config {
-    #[serde(flatten)]
-    pub(crate) common: Common,
-    #[serde(flatten)]
-    pub(crate) rw: headwater_rw_node::Config,
-    #[serde(flatten)]
-    pub(crate) ro: headwater_ro_node::Config,
-    pub(crate) memory_quota: Quota,
-    pub(crate) evict_above: Quota,
-    pub(crate) disk_headroom: Quota,
-    #[serde(serialize_with = "show_size_or_off", deserialize_with = "size_or_off")]
-    pub(crate) offload_above: Option<u64>,
-    #[serde(serialize_with = "show_duration_or_off", deserialize_with = "duration_or_off")]
-    pub(crate) scrub_every: Option<Duration>,
-    #[serde(deserialize_with = "session_threads")]
-    pub(crate) session_threads: Option<NonZero<usize>>,
-    #[serde(deserialize_with = "rdma_tos")]
-    pub(crate) rdma_tos: Option<u8>,
-    #[serde(serialize_with = "show_duration_or_off", deserialize_with = "duration_or_off")]
-    pub(crate) busy_poll: Option<Duration>,
-    #[serde(deserialize_with = "de::keyword")]
-    pub(crate) direct_io: Switch,
-    #[serde(deserialize_with = "de::keyword")]
-    pub(crate) feed_wal: Switch,
-    #[serde(deserialize_with = "de::keyword")]
-    pub(crate) pg_forward_writes: Switch,
-    #[serde(deserialize_with = "de::keyword")]
-    http_api: Switch,
-    #[serde(deserialize_with = "host_names")]
-    http_hosts: String,
-    #[serde(deserialize_with = "origins")]
-    http_origins: String,
-    #[serde(deserialize_with = "de::list")]
-    pub(crate) etcd: String,
-    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
-    pub(crate) etcd_ttl: Duration,
-    #[serde(deserialize_with = "de::optional_text")]
-    pub(crate) etcd_user: Option<String>,
-    #[serde(deserialize_with = "etcd_file")]
-    pub(crate) etcd_password_file: Option<PathBuf>,
-    #[serde(deserialize_with = "etcd_file")]
-    pub(crate) etcd_tls_ca: Option<PathBuf>,
-    #[serde(deserialize_with = "etcd_file")]
-    pub(crate) etcd_tls_cert: Option<PathBuf>,
-    #[serde(deserialize_with = "etcd_file")]
-    pub(crate) etcd_tls_key: Option<PathBuf>,
-}
+const _: () = assert!(BUSY_POLL_MAX.as_nanos() == headwater_rdma::BUSY_POLL_MAX.as_nanos());
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Switch {
-    On,
-    Off,
-}
-
-/// Parses the path of an etcd credential file. An empty value means unset, as it does for `etcd`.
-fn etcd_file<'de, D: Deserializer<'de>>(input: D) -> Result<Option<PathBuf>, D::Error> {
-    de::optional_text(input)?
-        .map_or(Ok(None), |path| de::file(serde_json::Value::from(path)).map_err(Error::custom))
-}
-
-fn host_names<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
-    let names = de::list(input)?;
-    if let Some(name) =
-        list(&names).find(|name| name.contains(|c: char| !c.is_ascii_alphanumeric() && !"-._".contains(c)))
-    {
-        return Err(Error::custom(InvalidValue::expected(
-            "a host name without a scheme, port or wildcard",
-            name,
-        )));
+declare_settings! {
+    /// A node's settings for every role. Not `Debug`: `etcd` may contain a password.
+    #[derive(Clone)]
+    pub(crate) struct Config {
+        pub(crate) pg_forward_writes: Switch {
+            default: Switch::Off,
+            parse: "de::keyword",
+            section: (Network, 40),
+            placeholder: "on|off",
+            help: "Whether an RO accepts SQL writes and forwards their commits to the RW\n\n\
+                   Set it on every node. Clients can then use any node, and their sessions outlive a \
+                   failover.",
+        },
+        http_api: Switch {
+            default: Switch::Off,
+            parse: "de::keyword",
+            section: (Network, 60),
+            placeholder: "on|off",
+            help: "Whether the HTTP listener also serves reads and writes\n\n\
+                   The API is under /v1/, and the status page then shows data. Without authentication, \
+                   every client that reaches `http_listen` can then read and write all shards.",
+        },
+        http_origins: String {
+            default: String::new(),
+            parse: "values::origins",
+            section: (Network, 70),
+            placeholder: "ORIGIN,...",
+            help: "Origins of the web pages that may use the HTTP API\n\n\
+                   An example is https://app.example.com. Such a page can send any request with the \
+                   browser's credentials. The node's own origin always works.",
+        },
+        http_hosts: String {
+            default: String::new(),
+            parse: "values::host_names",
+            section: (Network, 80),
+            placeholder: "NAME,...",
+            help: "Further host names under which the HTTP API is served without authentication\n\n\
+                   An example is a load balancer's name. IP addresses, localhost and the advertised name \
+                   always work. Other names are refused, because a web page can point its own name at the \
+                   node. With authentication, every name works.",
+        },
+        pub(crate) direct_io: Switch {
+            default: Switch::On,
+            parse: "de::keyword",
+            section: (Storage, 120),
+            placeholder: "on|off",
+            help: "Whether WAL writes bypass the page cache\n\n\
+                   It applies on ext4 and XFS, with fsync on. off costs CPU time, but recovery, the archive \
+                   and lagging ROs then read recent log from memory.",
+        },
+        pub(crate) memory_quota: Quota {
+            default: Quota::Auto,
+            section: (Memory, 10),
+            placeholder: "SIZE|auto|off",
+            help: "Memory for shards and entries; give all nodes the same\n\n\
+                   A size must be at least 64KiB. The RW also counts its uncommitted writes. `headwater \
+                   status` shows the usage, and docs/reference/configuration.md#memory-quota says what an \
+                   entry, a shard and a client take.\n\n\
+                   If eviction cannot keep the data below the quota, the RW rejects appends as overloaded; \
+                   reads, truncates and deletes still work. Commits that both append and remove entries may \
+                   use a reserve of 1/32 of the quota (64KiB to 64MiB), or half of it if they add more than \
+                   they free. At 1/8 above the quota (with auto, at least 1/3), an RO stops replicating and \
+                   serving strong reads. A node exits during recovery only if its data exceeds the limits \
+                   of the process; a lower quota never prevents a start. off removes all of these bounds.\n\n\
+                   auto reads the cgroup limit, the rlimits and the RAM once, at start-up, and takes the \
+                   one that leaves the least room after the node's fixed needs. Under a cgroup limit, these \
+                   are 40MiB and twice `ring_bytes`; on an RO, set `ring_bytes` to the RW's. The quota is \
+                   3/4 of what remains after the smallest budget for clients, and is logged as `memory \
+                   quota`. Set a size if the node shares its host or cgroup with other large processes.\n\n\
+                   With glibc, freed memory returns to the system within seconds, except for pages that \
+                   still hold part of an entry. If this fragmentation brings the process near its limit, \
+                   the RW rejects appends early and says so. A restart compacts the heap.",
+        },
+        pub(crate) evict_above: Quota {
+            default: Quota::Auto,
+            section: (Memory, 20),
+            placeholder: "SIZE|auto|off",
+            help: "Memory for the entries below the heads; above it, the oldest move to history files\n\n\
+                   auto is half of what shards and heads leave of `memory_quota`. A size must be at least \
+                   64KiB, and is capped at 3/4 of what they leave. A lower one shortens checkpoints and \
+                   restarts, and sends more scans to the disk. off writes no more history files and keeps \
+                   all heads in memory, so memory_quota limits the history. Eviction needs a data directory \
+                   and log format 3.",
+        },
+        pub(crate) offload_above: Option<u64> {
+            default: None,
+            parse: "values::size_or_off",
+            show: "values::show_size_or_off",
+            section: (Memory, 30),
+            placeholder: "SIZE|off",
+            help: "Disk space for history files; above it, the oldest are read from the archive\n\n\
+                   The node deletes them once the archive has them, which then holds their only copy. A new \
+                   RO copies no archived history file. 0 keeps none on the disk. off downloads the \
+                   offloaded files again. A size needs archive and a data directory.",
+        },
+        pub(crate) etcd: String {
+            default: String::new(),
+            parse: "de::list",
+            section: (Failover, 40),
+            placeholder: "HOST[:PORT],...",
+            help: "etcd endpoints; enables automatic failover\n\n\
+                   Each is HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT. A URL without a port \
+                   means port 80 or 443. A single HOST without a port, TLS or credentials is also tried on \
+                   port 80.\n\n\
+                   Credentials in one URL apply to all endpoints. In them, write a comma as %2C and a \
+                   percent sign as %25. Logs show only HOST:PORT. Prefer `etcd_password_file`, because \
+                   other local users can read a command line.",
+        },
+        pub(crate) etcd_ttl: Duration {
+            default: ETCD_TTL,
+            parse: "de::duration",
+            show: "show_duration",
+            section: (Failover, 50),
+            placeholder: "TIME",
+            help: "TTL of the etcd leader lease, the same on all nodes\n\n\
+                   A lost RW is replaced after this time. If the commit mode waits for an RO, an RW whose \
+                   process has ended is replaced immediately.\n\n\
+                   From 1s to 5m. Keep it at least five times etcd's election timeout.",
+        },
+        pub(crate) etcd_tls_ca: Option<PathBuf> {
+            default: None,
+            parse: "values::etcd_file",
+            section: (Failover, 60),
+            placeholder: "FILE",
+            help: "Certificate authorities of etcd's servers (PEM); enables TLS to etcd",
+        },
+        pub(crate) etcd_tls_cert: Option<PathBuf> {
+            default: None,
+            parse: "values::etcd_file",
+            section: (Failover, 70),
+            placeholder: "FILE",
+            help: "Client certificate for etcd (PEM)",
+        },
+        pub(crate) etcd_tls_key: Option<PathBuf> {
+            default: None,
+            parse: "values::etcd_file",
+            section: (Failover, 80),
+            placeholder: "FILE",
+            help: "Private key of `etcd_tls_cert` (PEM)",
+        },
+        pub(crate) etcd_user: Option<String> {
+            default: None,
+            parse: "de::optional_text",
+            section: (Failover, 90),
+            placeholder: "NAME",
+            help: "etcd user, unless a URL in `etcd` names it\n\n\
+                   The user needs readwrite on the prefix /headwater/CLUSTER/. The node authenticates again \
+                   when etcd rejects its token.\n\n\
+                   While etcd has authentication disabled, the node logs a warning and connects \
+                   anonymously. Configure the nodes first, then run `etcdctl auth enable`.",
+        },
+        pub(crate) etcd_password_file: Option<PathBuf> {
+            default: None,
+            parse: "values::etcd_file",
+            section: (Failover, 100),
+            placeholder: "FILE",
+            help: "File with the etcd user's password\n\n\
+                   The node rereads this file and the three TLS files for etcd at each new connection, so \
+                   rotating them needs no restart.",
+        },
     }
-    Ok(names)
+    other_fields {
+        #[serde(flatten)]
+        pub(crate) common: Common = Settings::defaults(),
+        #[serde(flatten)]
+        pub(crate) host: HostSettings = Settings::defaults(),
+        #[serde(flatten)]
+        pub(crate) rw: headwater_rw_node::Config = Settings::defaults(),
+        #[serde(flatten)]
+        pub(crate) ro: headwater_ro_node::Config = Settings::defaults(),
+    }
 }
 
-fn origins<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
-    let expected = "an origin such as https://app.example.com:8443, without a path or wildcard";
-    let parse = |text| origin(text).ok_or_else(|| Error::custom(InvalidValue::expected(expected, text)));
-    let texts = de::list(input)?;
-    Ok(list(&texts).map(parse).collect::<Result<Vec<_>, D::Error>>()?.join(","))
-}
-
-/// An origin as browsers send it: in lower case, and without its scheme's default port.
-fn origin(text: &str) -> Option<String> {
-    let text = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
-    let (scheme, authority) = text.split_once("://")?;
-    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-        Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
-        None => (authority, None),
-    };
-    let is_name =
-        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    let host = match host.strip_prefix('[') {
-        Some(ip) => format!("[{}]", ip.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok()?),
-        None => is_name(host).then_some(host)?.into(),
-    };
-    is_name(scheme).then(|| match (scheme, port) {
-        ("http", Some(80)) | ("https", Some(443)) | (_, None) => format!("{scheme}://{host}"),
-        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
-    })
-}
-
-fn size_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
-    // Try the size first, so that `0` means "keep no file locally" and is not parsed as off.
-    de::parsed(input, |text| {
-        bytes(text).map(Some).or_else(|error| if is_off(text) { Ok(None) } else { Err(error) })
-    })
-}
-
-fn show_size_or_off<S: Serializer>(size: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
-    size.map_or(Quota::Off, Quota::Bytes).serialize(serializer)
-}
-
-fn duration_or_off<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
-    de::optional(input, headwater_settings::duration)
-}
-
-fn show_duration_or_off<S: Serializer>(value: &Option<Duration>, out: S) -> Result<S::Ok, S::Error> {
-    if value.is_some() { humantime_serde::serialize(value, out) } else { out.serialize_str("off") }
-}
-
-fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
-    let tos = de::optional(input, |text| {
-        if text.trim().eq_ignore_ascii_case("auto") {
-            return Ok(None);
-        }
-        let tos = number(text).ok().and_then(|tos| u8::try_from(tos).ok());
-        tos.map(Some)
-            .ok_or_else(|| Error::custom("expected auto or a number from 0 to 255, such as 104 for DSCP 26"))
-    });
-    Ok(tos?.flatten())
-}
-
-fn session_threads<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZero<usize>>, D::Error> {
-    let Some(value) = Option::<serde_json::Value>::deserialize(input)? else { return Ok(None) };
-    let threads = de::parsed(value, |text| match number(text) {
-        Ok(threads @ 1..=1024) => Ok(NonZero::new(threads as usize)),
-        _ if text.trim().eq_ignore_ascii_case("auto") => Ok(None),
-        _ => Err("expected auto or a number from 1 to 1024"),
-    });
-    threads.map_err(Error::custom)
+/// Every setting of a node, in the order of `--help`.
+fn declarations() -> Vec<&'static Declaration> {
+    let structs = [
+        Config::DECLARATIONS,
+        Common::DECLARATIONS,
+        HostSettings::DECLARATIONS,
+        headwater_rw_node::Config::DECLARATIONS,
+        headwater_ro_node::Config::DECLARATIONS,
+    ];
+    let mut declarations = Vec::from_iter(structs.into_iter().flatten());
+    declarations.sort_by_key(|declaration| (declaration.section, declaration.position));
+    declarations
 }
 
 impl Config {
@@ -182,44 +220,19 @@ impl Config {
             Program::Rw => "bootstraps a cluster as the primary (RW)",
             Program::Ro => "joins a cluster as a read replica (RO)",
         };
-        let defaults = Config::defaults(program);
+        let defaults = Config::defaults_for(program);
         let about = format!("A Headwater node. With an empty data directory, it {action}.");
         let command = clap::Command::new(program.name()).about(about);
-        let (mut config, given) = load_grouped(command, args, variables, ALL_SETTINGS, GROUPS, &defaults)?;
+        let (mut config, given) = load_declared(command, args, variables, &declarations(), &defaults)?;
         config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }
 
-    fn defaults(program: Program) -> Config {
-        Config {
-            common: match program {
-                Program::Rw => Common::new("rw", "127.0.0.1:7600"),
-                Program::Ro => Common::new("ro", "127.0.0.1:0"),
-            },
-            rw: Default::default(),
-            ro: Default::default(),
-            memory_quota: Quota::Auto,
-            evict_above: Quota::Auto,
-            disk_headroom: Quota::Auto,
-            offload_above: None,
-            scrub_every: Some(Host::SCRUB_EVERY),
-            pg_forward_writes: Switch::Off,
-            busy_poll: None,
-            session_threads: None,
-            rdma_tos: None,
-            direct_io: Switch::On,
-            feed_wal: Switch::On,
-            http_api: Switch::Off,
-            http_hosts: String::new(),
-            http_origins: String::new(),
-            etcd: String::new(),
-            etcd_ttl: ETCD_TTL,
-            etcd_user: None,
-            etcd_password_file: None,
-            etcd_tls_ca: None,
-            etcd_tls_cert: None,
-            etcd_tls_key: None,
+    fn defaults_for(program: Program) -> Config {
+        match program {
+            Program::Rw => Config::defaults(),
+            Program::Ro => Config { common: Common::new("ro", "127.0.0.1:0"), ..Config::defaults() },
         }
     }
 
@@ -239,8 +252,12 @@ impl Config {
         })
     }
 
+    /// Checks each value, and the rules that involve several settings.
     fn validate(&self, given: &Given) -> Result<(), ConfigError> {
         self.common.validate()?;
+        self.host.check_each()?;
+        self.ro.check_each()?;
+        self.check_each()?;
         // `anonymous = off` is parsed as `local`. Without a secret, that would accept unauthenticated clients.
         let anonymous = given.get("anonymous", |value| de::parsed(value, switch));
         if matches!(anonymous, Ok(Some(false))) && self.common.secret_file.is_none() {
@@ -260,21 +277,13 @@ impl Config {
                     .into(),
             ));
         }
-        if let Some(why) = self.rdma_tos.and(self.why_no_rdma()) {
+        if let Some(why) = self.host.rdma_tos.and(self.why_no_rdma()) {
             return Err(ConfigError(format!("rdma_tos: has no effect, because {why}")));
-        }
-        if let Some(time) = self.busy_poll.filter(|time| *time > BUSY_POLL_MAX) {
-            return Err(ConfigError(format!(
-                "busy_poll: must be at most {BUSY_POLL_MAX:?}, or off, not {time:?}"
-            )));
         }
         if self.offload_above.is_some()
             && (self.common.archive().is_none() || self.common.data_dir().is_none())
         {
             return Err(ConfigError("offload_above: needs `archive` and a data directory".into()));
-        }
-        if let Some(every) = self.scrub_every.filter(|every| !SCRUB_EVERY.contains(every)) {
-            return Err(ConfigError(format!("scrub_every: must be 10ms to 30 days, or off, not {every:?}")));
         }
         if self.pg_forward_writes == Switch::On && self.common.pg_listen == "off" {
             return Err(ConfigError("pg_forward_writes: needs `pg_listen`".into()));

@@ -1,10 +1,11 @@
 //! Runs the PostgreSQL and HTTP listeners for the lifetime of the process.
 
+use headwater_node::config::Switch;
 use headwater_node::{Endpoints, Host};
 use tokio::task::JoinSet;
 use tracing::info;
 
-use crate::config::{Config, Switch};
+use crate::config::Config;
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_server::doors";

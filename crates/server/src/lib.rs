@@ -31,8 +31,8 @@ use headwater_archive::Archive;
 use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
-use headwater_node::config::{ConfigError, Fsync};
-use headwater_node::internal::set_configured_addresses;
+use headwater_node::config::{ConfigError, Fsync, Switch};
+use headwater_node::internal::{set_configured_addresses, start_host};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord};
@@ -132,17 +132,11 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         turn_flushing_off();
         error!("UNSAFE: fsync is off; a host crash or power failure loses acknowledged writes");
     }
-    if config.direct_io == config::Switch::Off {
+    if config.direct_io == Switch::Off {
         turn_direct_io_off();
     }
-    let (mut host, server, endpoints) =
-        Host::start_with_threads(config.common.clone(), config.session_threads)?;
+    let (mut host, server, endpoints) = start_host(config.common.clone(), config.host.clone())?;
     host.set_memory(memory::budget(&config, limits));
-    host.set_rdma_tos(config.rdma_tos);
-    host.set_busy_poll(config.busy_poll.unwrap_or_default());
-    host.set_feed_wal(config.feed_wal == config::Switch::On);
-    host.set_scrub_every(config.scrub_every);
-    host.set_disk_headroom(config.disk_headroom.bytes_or(0));
     let configured = config.ro.rw().into_iter().chain(config.ro.peers());
     set_configured_addresses(&mut host, configured.map(str::to_owned).collect());
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use headwater_archive::Archive;
+use headwater_node::config::Switch;
+use headwater_node::internal::host_settings;
 use headwater_node::{Host, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::{ErasureStatus, HistoryStatus};
@@ -92,7 +94,7 @@ impl Storage {
 
     /// Starts the disk budget (W12). An RW calls it before it preallocates its log.
     pub fn set_budget(&self, host: &Host, dir: &DataDir) {
-        dir.set_budget(&self.log, self.layers.as_ref(), host.disk_headroom());
+        dir.set_budget(&self.log, self.layers.as_ref(), host_settings(host).disk_headroom.bytes_or(0));
     }
 
     /// Starts all threads. Call it before the role applies records, because applying may wait for an eviction (H6).
@@ -104,7 +106,7 @@ impl Storage {
         role: Arc<dyn Role>,
     ) -> Result<Running, OpenError> {
         let mut running = Running::default();
-        role.recent().set_window(if host.feed_wal() {
+        role.recent().set_window(if host_settings(host).feed_wal == Switch::On {
             host.common.checkpoint_bytes.as_u64().max(1)
         } else {
             0

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use headwater_archive::Archive;
+use headwater_node::internal::host_settings;
 use headwater_node::{Host, Stop};
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{DataDir, FileError, Scrubber};
@@ -47,7 +48,8 @@ impl Upkeep {
                 upkeep.requests = Some(requests);
                 upkeep.start("history-offload", run)?;
             }
-            let (every, scrubbed) = (host.scrub_every(), (dir.clone(), store.clone(), log.clone()));
+            let every = host_settings(host).scrub_every;
+            let scrubbed = (dir.clone(), store.clone(), log.clone());
             upkeep.start("scrub", move |stop| {
                 let (dir, store, log) = scrubbed;
                 // Downloads cost money, and all nodes share the objects, so only the RW reads them.

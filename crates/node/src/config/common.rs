@@ -9,82 +9,219 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{ConfigError, LogFilter};
+use crate::internal::settings::{Settings, declare_settings, require, show_duration};
 
 /// The longest duration. Adding it to an `Instant` cannot overflow.
-const TIME_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+pub(super) const TIME_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The settings that every role uses.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Common {
-    /// The address for clients and replication; port 0 picks a free port.
-    #[serde(deserialize_with = "listen")]
-    pub listen: String,
-    /// The PostgreSQL listener: an address, `auto` or `off`.
-    #[serde(deserialize_with = "listener")]
-    pub pg_listen: String,
-    /// The HTTP listener: an address, `auto` or `off`.
-    #[serde(deserialize_with = "listener")]
-    pub http_listen: String,
-    /// The file with users and their roles.
-    #[serde(deserialize_with = "de::file")]
-    pub users: Option<String>,
-    /// The file with the cluster secret. Without it, the node does not authenticate clients.
-    #[serde(deserialize_with = "de::file")]
-    pub secret_file: Option<String>,
-    /// The node's certificate chain.
-    #[serde(deserialize_with = "de::file")]
-    pub tls_cert: Option<String>,
-    /// The certificate's private key.
-    #[serde(deserialize_with = "de::file")]
-    pub tls_key: Option<String>,
-    /// The certificate authorities of the other nodes.
-    #[serde(deserialize_with = "de::file")]
-    pub tls_ca: Option<String>,
-    /// Where the node may run without authentication.
-    #[serde(deserialize_with = "de::keyword")]
-    pub anonymous: Anonymous,
-    /// The address that others connect to. Host and port default to those of `listen`.
-    #[serde(default, deserialize_with = "advertise")]
-    pub advertise: Option<String>,
-    /// The node's name in `status` and logs.
-    #[serde(deserialize_with = "de::text")]
-    pub name: String,
-    /// The cluster's name. Nodes of other clusters are refused.
-    #[serde(deserialize_with = "de::text")]
-    pub cluster: String,
-    /// The directory for the log and checkpoints, or `none`. Defaults to `headwater-NAME`.
-    #[serde(deserialize_with = "data_dir")]
-    pub data_dir: Option<String>,
-    /// The log growth that triggers a checkpoint.
-    #[serde(deserialize_with = "de::bytes")]
-    pub checkpoint_bytes: ByteSize,
-    /// The maximum log retained for lagging ROs.
-    #[serde(deserialize_with = "de::bytes")]
-    pub log_keep_bytes: ByteSize,
-    /// The backup location: a directory, a URL or `none`.
-    #[serde(deserialize_with = "de::directory")]
-    pub archive: String,
-    /// The interval at which the RW archives new log.
-    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
-    pub archive_every: Duration,
-    /// Whether writes are flushed to disk.
-    #[serde(deserialize_with = "de::keyword")]
-    pub fsync: Fsync,
-    /// The RDMA devices to use: `auto`, `off`, an address or a device name.
-    #[serde(deserialize_with = "rdma")]
-    pub rdma: String,
-    /// The file to which the node writes its address once it serves.
-    #[serde(default, deserialize_with = "de::file")]
-    pub ready_file: Option<PathBuf>,
-    /// The log filter.
-    #[serde(deserialize_with = "log")]
-    pub log: String,
-    /// The maximum number of client connections.
-    #[serde(deserialize_with = "de::number")]
-    pub connections_max: usize,
-    /// The deadline of requests that specify none.
-    #[serde(serialize_with = "humantime_serde::serialize", deserialize_with = "de::duration")]
-    pub deadline: Duration,
+// Released programs may name every field of this struct, so it gets no new ones. They belong in `HostSettings`.
+declare_settings! {
+    /// The settings that every role uses.
+    #[derive(Clone, Debug)]
+    pub struct Common {
+        pub name: String {
+            default: "rw".into(),
+            parse: "de::text",
+            section: (Node, 10),
+            placeholder: "NAME",
+            help: "Name in `status` and logs; give each node its own",
+        },
+        pub cluster: String {
+            default: "headwater".into(),
+            parse: "de::text",
+            check: |name| {
+                let bytes = name.len();
+                require((1..=64).contains(&bytes), format!("expected a name of 1 to 64 bytes, not {bytes}"))
+            },
+            section: (Node, 20),
+            placeholder: "NAME",
+            help: "Cluster name; nodes of other clusters are refused",
+        },
+        pub log: String {
+            default: "info".into(),
+            parse: "log",
+            section: (Node, 30),
+            placeholder: "FILTER",
+            help: "Log level, or a filter such as warn,headwater_wal=debug\n\n\
+                   The levels are off, error, warn, info, debug and trace. A filter that names only \
+                   libraries, such as h2=debug, adds to the level info. Write off,h2=debug to replace that \
+                   level.",
+        },
+        pub ready_file: Option<PathBuf> {
+            default: None,
+            parse: "de::file",
+            section: (Node, 40),
+            placeholder: "FILE",
+            help: "File to which the node writes its address once it serves\n\n\
+                   The node removes the file at start-up, and writes it atomically.",
+        },
+        pub deadline: Duration {
+            default: Duration::from_secs(10),
+            parse: "de::duration",
+            show: "show_duration",
+            check: positive_time,
+            section: (Node, 50),
+            placeholder: "TIME",
+            help: "Deadline of requests that specify none",
+        },
+        pub listen: String {
+            default: "127.0.0.1:7600".into(),
+            parse: "listen",
+            section: (Network, 10),
+            placeholder: "HOST[:PORT]",
+            help: "Address for native clients and replication\n\n\
+                   Port 0 picks a free port. A node that listens on a host name advertises that name, \
+                   unless its certificate covers only the IP address.",
+        },
+        pub advertise: Option<String> {
+            default: None,
+            parse: "advertise",
+            section: (Network, 20),
+            placeholder: "HOST[:PORT]",
+            help: "Address that clients and other nodes connect to [default: as `listen`]\n\n\
+                   It must be unique to each node. Set it behind NAT. A node that listens on 0.0.0.0 does \
+                   not start without it.",
+        },
+        pub pg_listen: String {
+            default: "auto".into(),
+            parse: "listener",
+            section: (Network, 30),
+            placeholder: "HOST[:PORT]|auto|off",
+            help: "Address of the PostgreSQL listener; auto is 100 ports above `listen`\n\n\
+                   auto uses the host of `listen`. With auto, or a host without a port, the port is 7700 if \
+                   that of `listen` is 7600, and a free port if that of `listen` is 0.",
+        },
+        pub http_listen: String {
+            default: "auto".into(),
+            parse: "listener",
+            section: (Network, 50),
+            placeholder: "HOST[:PORT]|auto|off",
+            help: "Address for metrics, probes and the status page; auto is 200 ports above `listen`\n\n\
+                   auto uses the host of `listen`. With auto, or a host without a port, the port is 7800 if \
+                   that of `listen` is 7600, and a free port if that of `listen` is 0.",
+        },
+        pub connections_max: usize {
+            default: 20_000,
+            parse: "de::number",
+            section: (Network, 90),
+            placeholder: "N",
+            help: "Maximum number of client connections over all listeners\n\n\
+                   Beyond it, the node still accepts status requests and control commands from admins and \
+                   other nodes, so that clients cannot block a failover.\n\n\
+                   The node raises its open file limit to the hard limit. It reserves 256 file descriptors \
+                   for the log, ROs and probes, and accepts fewer clients if the rest does not suffice.",
+        },
+        pub rdma: String {
+            default: "auto".into(),
+            parse: "rdma",
+            section: (Network, 110),
+            placeholder: "auto|off|ADDRESS|DEVICE",
+            help: "RDMA devices to use for replication\n\n\
+                   As the RW, the node offers the addresses of all active ports (auto), the device's first \
+                   address, or the given address. It skips loopback and link-local IPv6 addresses. Name an \
+                   address to select one of a device's ports or VLANs, or a bond.\n\n\
+                   With TLS, auto selects no device, because RDMA traffic is not encrypted.",
+        },
+        pub secret_file: Option<String> {
+            default: None,
+            parse: "de::file",
+            section: (Security, 10),
+            placeholder: "FILE",
+            help: "File with the cluster secret, the same on all nodes; makes authentication mandatory",
+        },
+        pub users: Option<String> {
+            default: None,
+            parse: "de::file",
+            section: (Security, 20),
+            placeholder: "FILE",
+            help: "File with users and their roles; see `headwater user`",
+        },
+        pub tls_cert: Option<String> {
+            default: None,
+            parse: "de::file",
+            section: (Security, 30),
+            placeholder: "FILE",
+            help: "The node's certificate chain (PEM); other hosts must then use TLS",
+        },
+        pub tls_key: Option<String> {
+            default: None,
+            parse: "de::file",
+            section: (Security, 40),
+            placeholder: "FILE",
+            help: "Private key of `tls_cert` (PEM)",
+        },
+        pub tls_ca: Option<String> {
+            default: None,
+            parse: "de::file",
+            section: (Security, 50),
+            placeholder: "FILE",
+            help: "Certificate authorities of the other nodes (PEM); enables TLS between nodes",
+        },
+        pub anonymous: Anonymous {
+            default: Anonymous::Local,
+            parse: "de::keyword",
+            section: (Security, 60),
+            placeholder: "local|on|off",
+            help: "Allow running without authentication: local (on loopback), on (UNSAFE) or off\n\n\
+                   on allows it on any address. off requires `secret_file`.",
+        },
+        pub data_dir: Option<String> {
+            default: None,
+            parse: "data_dir",
+            check: |dir| require(dir.as_deref() != Some(""), "expected a path, or none"),
+            section: (Storage, 10),
+            placeholder: "DIR|none",
+            help: "Directory for the log and checkpoints [default: headwater-NAME]\n\n\
+                   An RO with none stores nothing, cannot be promoted and does not count toward the commit \
+                   quorum.",
+        },
+        pub checkpoint_bytes: ByteSize {
+            default: ByteSize::mib(256),
+            parse: "de::bytes",
+            section: (Storage, 50),
+            placeholder: "SIZE",
+            help: "Log growth that triggers a checkpoint\n\n\
+                   If the last checkpoint is larger, its size applies instead.",
+        },
+        pub log_keep_bytes: ByteSize {
+            default: ByteSize::gib(1),
+            parse: "de::bytes",
+            section: (Storage, 70),
+            placeholder: "SIZE",
+            help: "Log retained for lagging ROs and the archive\n\n\
+                   An RO further behind fetches a checkpoint. The RW retains more if its checkpoints need \
+                   it. With `archive`, ROs retain this much too.",
+        },
+        pub archive: String {
+            default: "none".into(),
+            parse: "de::directory",
+            section: (Storage, 80),
+            placeholder: "DIR|URL|none",
+            help: "Backup location: an existing directory or s3://BUCKET/PREFIX\n\n\
+                   It receives checkpoints and log. Set the same on all nodes. A directory can also be a \
+                   file:// URL. An RO that needs a checkpoint takes it from the archive, or from the RW if \
+                   listing the archive takes over 10s.",
+        },
+        pub archive_every: Duration {
+            default: Duration::from_secs(10),
+            parse: "de::duration",
+            show: "show_duration",
+            check: positive_time,
+            section: (Storage, 90),
+            placeholder: "TIME",
+            help: "Interval at which the RW archives new log\n\n\
+                   The RW also uploads after every 8MiB of log, and for up to 5s in a graceful shutdown. \
+                   Each upload is a new object, so a longer interval means fewer objects to list.",
+        },
+        pub fsync: Fsync {
+            default: Fsync::On,
+            parse: "de::keyword",
+            section: (Storage, 130),
+            placeholder: "on|off",
+            help: "Flush writes to disk; off is UNSAFE\n\n\
+                   off is for tests, because a host crash then loses acknowledged writes.",
+        },
+    }
 }
 
 /// Where a node may run without authentication.
@@ -122,31 +259,7 @@ pub enum Switch {
 impl Common {
     /// The defaults, with the given name and listen address.
     pub fn new(name: &str, listen: &str) -> Common {
-        Common {
-            listen: listen.into(),
-            pg_listen: "auto".into(),
-            http_listen: "auto".into(),
-            users: None,
-            secret_file: None,
-            tls_cert: None,
-            tls_key: None,
-            tls_ca: None,
-            anonymous: Anonymous::Local,
-            advertise: None,
-            name: name.into(),
-            cluster: "headwater".into(),
-            data_dir: None,
-            checkpoint_bytes: ByteSize::mib(256),
-            log_keep_bytes: ByteSize::gib(1),
-            archive: "none".into(),
-            archive_every: Duration::from_secs(10),
-            fsync: Fsync::On,
-            rdma: "auto".into(),
-            ready_file: None,
-            log: "info".into(),
-            connections_max: 20_000,
-            deadline: Duration::from_secs(10),
-        }
+        Common { name: name.into(), listen: listen.into(), ..Common::defaults() }
     }
 
     /// The data directory, if the node has one.
@@ -165,22 +278,12 @@ impl Common {
 
     /// Checks the ranges of values.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        if self.cluster.is_empty() || self.cluster.len() > 64 {
-            return Err(ConfigError(format!(
-                "cluster: expected a name of 1 to 64 bytes, not {}",
-                self.cluster.len()
-            )));
-        }
-        if self.data_dir.as_ref().is_some_and(String::is_empty) {
-            return Err(ConfigError("data_dir: expected a path, or none".into()));
-        }
-        for (key, time) in [("deadline", self.deadline), ("archive_every", self.archive_every)] {
-            if time.is_zero() || time > TIME_MAX {
-                return Err(ConfigError(format!("{key}: must be more than 0, and at most 30 days")));
-            }
-        }
-        Ok(())
+        self.check_each()
     }
+}
+
+fn positive_time(time: &Duration) -> Result<(), String> {
+    require(!time.is_zero() && *time <= TIME_MAX, "must be more than 0, and at most 30 days")
 }
 
 fn listen<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {

@@ -12,7 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{ConfigError, Group, Setting};
+use super::declare::Declaration;
+use super::{ConfigError, Setting};
 
 /// `HEADWATER_*` variables that are not node settings.
 const FOREIGN_VARIABLES: [&str; 5] = ["nodes", CONFIG, "shared", "user", "secret"];
@@ -51,27 +52,46 @@ pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }
 
+/// A setting, and the heading under which `--help` lists it.
+pub(crate) struct Flag<'a> {
+    pub(crate) setting: &'a Setting,
+    pub(crate) heading: Option<&'static str>,
+}
+
 /// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, `variables` and `args`.
 /// Also returns the source of each value, for later errors.
 ///
-/// Exits the process on an unknown flag, or on `--help`, which lists the settings of `groups` under their headings.
-pub fn load_grouped<C: Serialize + DeserializeOwned>(
+/// Exits the process on an unknown flag, or on `--help`, which lists `declarations` in the given order.
+pub fn load_declared<C: Serialize + DeserializeOwned>(
     command: Command,
     args: impl IntoIterator<Item = OsString>,
     variables: impl IntoIterator<Item = (OsString, OsString)>,
-    settings: &[&[Setting]],
-    groups: &[Group],
+    declarations: &[&Declaration],
+    defaults: &C,
+) -> Result<(C, Given), ConfigError> {
+    let flags = declarations.iter().map(|declaration| Flag {
+        setting: &declaration.setting,
+        heading: Some(declaration.section.heading()),
+    });
+    load_flags(command, args, variables, &Vec::from_iter(flags), defaults)
+}
+
+pub(crate) fn load_flags<C: Serialize + DeserializeOwned>(
+    command: Command,
+    args: impl IntoIterator<Item = OsString>,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    flags: &[Flag<'_>],
     defaults: &C,
 ) -> Result<(C, Given), ConfigError> {
     let shown = serde_json::to_value(defaults).map_err(|error| ConfigError(error.to_string()))?;
-    let command = with_flags(command, settings, groups, &shown);
+    let command = with_flags(command, flags, &shown);
     let args = Vec::from_iter(args);
-    let flags = command.clone().try_get_matches_from(&args).unwrap_or_else(|error| {
+    let matches = command.clone().try_get_matches_from(&args).unwrap_or_else(|error| {
         // clap's error quotes arguments verbatim, so parse escaped copies to get an error that is safe to print.
         let escaped = args.iter().map(|arg| Message(arg.to_string_lossy()).to_string());
         command.clone().try_get_matches_from(escaped).err().unwrap_or(error).exit()
     });
-    if flags.get_flag(MAN) {
+    if matches.get_flag(MAN) {
         let mut page = Vec::new();
         let printed = clap_mangen::Man::new(command).render(&mut page).and_then(|()| {
             io::stdout()
@@ -82,16 +102,16 @@ pub fn load_grouped<C: Serialize + DeserializeOwned>(
     let variables = Vec::from_iter(variables);
     let mut file = Given::new([CONFIG]);
     file.add_variables(variables.clone(), |key| key != CONFIG, |_| false)?;
-    file.add_flag(CONFIG, flags.get_one::<String>(CONFIG));
+    file.add_flag(CONFIG, matches.get_one::<String>(CONFIG));
 
-    let keys = settings.iter().copied().flatten().map(|setting| setting.0);
+    let keys = flags.iter().map(|flag| flag.setting.0);
     let mut given = Given::new(keys.clone());
     if let Some(path) = file.file(CONFIG)? {
         let unreadable = |error| file.invalid(CONFIG, format!("cannot read {}: {error}", path.display()));
         given.add_file(&path, &read(&path).map_err(unreadable)?)?;
     }
     given.add_variables(variables, |key| FOREIGN_VARIABLES.contains(&key), may_be_empty)?;
-    keys.for_each(|key| given.add_flag(key, flags.get_one::<String>(key)));
+    keys.for_each(|key| given.add_flag(key, matches.get_one::<String>(key)));
     Ok((given.apply(defaults)?, given))
 }
 
@@ -108,17 +128,12 @@ fn read(path: &Path) -> io::Result<String> {
     headwater_settings::file::read_text(path)
 }
 
-fn with_flags(command: Command, settings: &[&[Setting]], groups: &[Group], defaults: &Value) -> Command {
-    let grouped = groups.iter().flat_map(|group| group.keys.split(' ').map(|key| (key, group.heading)));
-    let grouped = Vec::from_iter(grouped);
-    let position = |key| grouped.iter().position(|(known, _)| *known == key);
-    let mut settings = Vec::from_iter(settings.iter().copied().flatten());
-    settings.sort_by_key(|setting| position(setting.0));
-    let flags = settings.into_iter().map(|setting @ &Setting(key, value_name, help)| {
+pub(crate) fn with_flags(command: Command, flags: &[Flag<'_>], defaults: &Value) -> Command {
+    let flags = flags.iter().map(|&Flag { setting, heading }| {
+        let Setting(key, value_name, help) = *setting;
         let summary = setting.summary(defaults);
         let details = help.find("\n\n").map_or("", |start| &help[start..]);
         let flag = Arg::new(key).long(key.replace('_', "-")).value_name(value_name);
-        let heading = position(key).map(|index| grouped[index].1);
         flag.help_heading(heading).long_help(format!("{summary}{details}")).help(summary)
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
@@ -137,9 +152,8 @@ mod tests {
 
     #[test]
     fn details_are_only_in_the_long_help_and_the_man_page() {
-        let settings = [Setting("size", "N", "Summary\n\nDetails")];
-        let mut command =
-            with_flags(Command::new("node"), &[&settings], &[], &serde_json::json!({ "size": 7 }));
+        let flag = Flag { setting: &Setting("size", "N", "Summary\n\nDetails"), heading: None };
+        let mut command = with_flags(Command::new("node"), &[flag], &serde_json::json!({ "size": 7 }));
         let mut man = Vec::new();
         clap_mangen::Man::new(command.clone()).render(&mut man).unwrap();
         for (text, is_long) in [
@@ -149,19 +163,6 @@ mod tests {
         ] {
             assert!(text.contains("Summary [default: 7]"), "{text}");
             assert_eq!([text.contains("Details"), text.contains("Kubernetes")], [is_long; 2], "{text}");
-        }
-    }
-
-    #[test]
-    fn the_help_follows_the_groups() {
-        let settings = ["a", "b", "c", "d"].map(|key| Setting(key, "N", "Summary"));
-        let groups = [Group::new("First", "c a"), Group::new("Second", "b")];
-        let mut command = with_flags(Command::new("node"), &[&settings], &groups, &Value::Null);
-        for help in [command.render_help(), command.render_long_help()].map(|help| help.to_string()) {
-            let mut words = help.split_whitespace();
-            for expected in ["Options:", "--d", "First:", "--c", "--a", "Second:", "--b"] {
-                assert!(words.any(|word| word == expected), "{expected} is misplaced in {help}");
-            }
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{env, fs};
 
+use headwater_node::config::Setting;
+use headwater_node::internal::settings::Section;
 use serde_json::{Value, json};
 
-use super::Config;
-use super::help::{ALL_SETTINGS, GROUPS};
+use super::{Config, declarations};
 use crate::Program;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/settings.md");
@@ -18,27 +19,27 @@ These settings [configure](configuration.md) the primary (RW) and the read repli
 `rw-node --help` has the details of each.
 ";
 
-/// The paragraph before a group's table.
-fn note(heading: &str) -> &'static str {
-    match heading {
-        "Network" => {
+/// The paragraph before a section's table.
+fn note(section: Section) -> &'static str {
+    match section {
+        Section::Network => {
             "See [PostgreSQL](../guides/postgres.md), [HTTP](../guides/http.md) and [RDMA](../operations/rdma.md)."
         }
-        "Authentication and TLS" => "See [security](../operations/security.md).",
-        "Storage" => {
+        Section::Security => "See [security](../operations/security.md).",
+        Section::Storage => {
             "See [log formats](compatibility.md#log-format-4), [retention](../guides/retention.md), \
              [disks](../operations/cluster.md#disk), [backups](../operations/backup.md) and \
              [scrubbing](failures.md#scrubbing)."
         }
-        "Memory and history" => {
+        Section::Memory => {
             "See the [quota](configuration.md#memory-quota), [eviction](../operations/history.md) and \
              [offloading](../operations/shared-storage.md)."
         }
-        "Discovery and failover" => {
+        Section::Failover => {
             "A new RO needs `peers` or `rw`. See [membership](../operations/cluster.md#membership) and \
              [etcd](../operations/etcd.md)."
         }
-        "Commits and reads" => {
+        Section::Commits => {
             "All but `read_lease` apply while the node is the RW, so set them alike on all nodes. See \
              [commit modes](../guides/consistency.md#commit-modes), [read leases](../operations/read-leases.md) \
              and [embedded replicas](../guides/embedded.md)."
@@ -48,8 +49,7 @@ fn note(heading: &str) -> &'static str {
 }
 
 /// A setting's default and description, as `-h` shows them.
-fn cells(key: &str, defaults: &Value) -> (String, String) {
-    let setting = ALL_SETTINGS.iter().copied().flatten().find(|setting| setting.0 == key).unwrap();
+fn cells(setting: &Setting, defaults: &Value) -> (String, String) {
     let summary = setting.summary(defaults);
     let (description, default) = summary.split_once(" [default: ").unwrap_or((&summary, "none"));
     let default = default.trim_end_matches(']');
@@ -58,13 +58,16 @@ fn cells(key: &str, defaults: &Value) -> (String, String) {
 }
 
 fn page() -> String {
-    let [rw, ro] = [Program::Rw, Program::Ro].map(|program| json!(Config::defaults(program)));
+    let [rw, ro] = [Program::Rw, Program::Ro].map(|program| json!(Config::defaults_for(program)));
     let mut page = INTRODUCTION.to_owned();
-    for group in GROUPS {
-        page += format!("\n## {}\n\n{}", group.heading, note(group.heading)).trim_end();
+    for listed in declarations().chunk_by(|a, b| a.section == b.section) {
+        let section = listed[0].section;
+        page += format!("\n## {}\n\n{}", section.heading(), note(section)).trim_end();
         page += "\n\n| Setting | Default | Meaning |\n| --- | --- | --- |\n";
-        for key in group.keys.split(' ') {
-            let ((mut default, description), (ro_default, _)) = (cells(key, &rw), cells(key, &ro));
+        for setting in listed.iter().map(|declaration| &declaration.setting) {
+            let key = setting.0;
+            let (mut default, description) = cells(setting, &rw);
+            let (ro_default, _) = cells(setting, &ro);
             if ro_default != default {
                 default += &format!("; {ro_default} for `ro-node`");
             }

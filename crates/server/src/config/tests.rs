@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::*;
@@ -157,7 +158,7 @@ fn from_each_source(key: &str, text: &str) -> Vec<(String, Result<Value, String>
 }
 
 fn keys() -> BTreeSet<&'static str> {
-    ALL_SETTINGS.iter().copied().flatten().map(|setting| setting.0).collect()
+    declarations().iter().map(|declaration| declaration.setting.0).collect()
 }
 
 #[test]
@@ -168,10 +169,19 @@ fn every_setting_is_a_field_and_has_cases() {
 }
 
 #[test]
-fn every_setting_is_in_one_group() {
-    let mut grouped = Vec::from_iter(GROUPS.iter().flat_map(|group| group.keys.split(' ')));
-    grouped.sort_unstable();
-    assert_eq!(grouped, Vec::from_iter(keys()));
+fn every_setting_is_listed_once_and_at_its_own_position() {
+    let declarations = declarations();
+    assert_eq!(declarations.len(), keys().len(), "two structs declare the same key");
+    for pair in declarations.windows(2) {
+        let [first, second] = [pair[0], pair[1]];
+        let is_shared = first.section == second.section && first.position == second.position;
+        assert!(!is_shared, "{} and {} have the same position", first.setting.0, second.setting.0);
+    }
+}
+
+#[test]
+fn an_absent_key_deserializes_as_its_default() {
+    assert_eq!(json!(Config::deserialize(json!({})).unwrap()), load("", &[], &[]).unwrap());
 }
 
 #[test]

@@ -3,14 +3,14 @@
 use headwater_node::config::Setting;
 use headwater_settings::is_off;
 
-use super::Config;
-use super::help::ALL_SETTINGS;
+use super::{Config, declarations};
 
 impl Config {
     /// Each doubtful setting, and why.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let values = serde_json::to_value(self).unwrap_or_default();
-        let paths = ALL_SETTINGS.iter().copied().flatten().filter_map(|&Setting(setting, placeholder, _)| {
+        let paths = declarations().into_iter().filter_map(|declaration| {
+            let Setting(setting, placeholder, _) = declaration.setting;
             let path = values[setting].as_str()?;
             let is_path = placeholder == "FILE" || placeholder.starts_with("DIR") && path != "none";
             Some((setting, path_warning(path).filter(|_| is_path)?))
