@@ -9,6 +9,8 @@ use headwater_tests::internal::files_under;
 fn other_topics<'a>(topic: &str, is_top_level: bool, source: &'a str) -> Vec<&'a str> {
     let roots: &[&str] = if is_top_level { &["crate::", "super::"] } else { &["crate::"] };
     let paths = roots.iter().flat_map(|root| source.split(root).skip(1));
+    // In an inline module, `super::*` names the file's own items.
+    let paths = paths.filter(|path| !path.starts_with('*'));
     let modules = paths.filter_map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next());
     modules.filter(|module| ![topic, "fixtures"].contains(module)).collect()
 }
