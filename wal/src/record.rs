@@ -43,6 +43,7 @@ use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use headwater_protocol::internal::{stored_lease, with_stored_lease};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Epoch, EpochStart, Lsn, Seqno, ShardName, formats};
 use headwater_shard_log::{Change, Step};
@@ -201,7 +202,7 @@ impl Prepared {
             id_low,
             id_high,
             ring_bytes,
-            start.lease_ms,
+            stored_lease(start),
             node_low,
             node_high,
         ];
@@ -416,7 +417,7 @@ impl Header {
                     id_low,
                     id_high,
                     ring_bytes,
-                    lease_ms,
+                    lease,
                     node_low,
                     node_high,
                 ] = *body;
@@ -425,11 +426,11 @@ impl Header {
                     start: Lsn::new(start),
                     previous_end: Lsn::new(previous_end),
                     previous_chain,
-                    lease_ms,
+                    lease_ms: 0,
                     node: Uuid::from_bytes(bytemuck::cast([node_low, node_high])),
                 };
                 let cluster_id = Uuid::from_bytes(bytemuck::cast([id_low, id_high]));
-                Ok(Record::EpochStart(start, cluster_id, ring_bytes))
+                Ok(Record::EpochStart(with_stored_lease(start, lease), cluster_id, ring_bytes))
             }
             Kind::Append | Kind::Truncate => {
                 let (name, data) = bytes[WORD_BYTES..].split_at(self.name_bytes);

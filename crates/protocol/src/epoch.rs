@@ -1,3 +1,5 @@
+mod carried_id;
+
 use std::fmt;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -6,31 +8,54 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::Lsn;
+use carried_id::CarriedId;
 
 /// One run of one RW. Every record, handshake and timestamp carries its epoch.
 ///
 /// A promotion starts the next *term*, of [`Epoch::TERM`] epochs. A restarted RW starts the next epoch of its
 /// own term without coordination, because it may be cut off from every node that knows it has been
 /// superseded. However often it restarts, its epochs precede its successor's.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "Number", into = "Number")]
+pub struct Epoch {
+    number: u64,
+    /// `None` only in [`Epoch::NONE`] and [`Epoch::MAX`], which could otherwise not serve as patterns.
+    id: Option<CarriedId>,
+}
+
+/// An epoch's serialized form.
+#[derive(Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Epoch(u64);
+struct Number(u64);
+
+impl From<Number> for Epoch {
+    fn from(number: Number) -> Epoch {
+        Epoch::new(number.0)
+    }
+}
+
+impl From<Epoch> for Number {
+    fn from(epoch: Epoch) -> Number {
+        Number(epoch.number)
+    }
+}
 
 impl Epoch {
     /// No epoch: the value on a node that knows of none yet.
-    pub const NONE: Epoch = Epoch(0);
+    pub const NONE: Epoch = Epoch::new(0);
 
     /// Later than every epoch that a log can have.
-    pub const MAX: Epoch = Epoch(u64::MAX);
+    pub const MAX: Epoch = Epoch::new(u64::MAX);
 
     /// The epoch with this number.
     pub const fn new(number: u64) -> Epoch {
-        Epoch(number)
+        let id = if number == 0 || number == u64::MAX { None } else { Some(CarriedId(None)) };
+        Epoch { number, id }
     }
 
     /// The epoch's number.
     pub const fn get(self) -> u64 {
-        self.0
+        self.number
     }
 
     /// The number of epochs in a term.
@@ -39,32 +64,45 @@ impl Epoch {
     /// The next epoch.
     #[must_use]
     pub const fn next(self) -> Epoch {
-        Epoch(self.0 + 1)
+        Epoch::new(self.number + 1)
     }
 
     /// The first epoch of the next term, which a promotion starts.
     #[must_use]
     pub const fn next_term(self) -> Epoch {
-        Epoch((self.0 / Epoch::TERM + 1) * Epoch::TERM)
+        Epoch::new((self.number / Epoch::TERM + 1) * Epoch::TERM)
     }
 
     /// Whether this is the first epoch of a term, which only a promotion starts.
     pub const fn begins_term(self) -> bool {
-        self.0 > 0 && self.0.is_multiple_of(Epoch::TERM)
+        self.number > 0 && self.number.is_multiple_of(Epoch::TERM)
+    }
+}
+
+impl Default for Epoch {
+    fn default() -> Epoch {
+        Epoch::NONE
     }
 }
 
 impl fmt::Display for Epoch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.number.fmt(f)
+    }
+}
+
+impl fmt::Debug for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Epoch").field(&self.number).finish()
     }
 }
 
 /// Where an epoch starts, and which log it continues.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Eq, Serialize, Deserialize)]
 #[serde(from = "EpochJson", into = "EpochJson")]
 pub struct EpochStart {
-    /// The new epoch.
+    /// The new epoch. This value also carries the [id](EpochStart::id), because the released struct cannot gain a
+    /// field. Assigning to it therefore replaces the id.
     pub epoch: Epoch,
     /// The start of its epoch-start record: past every LSN that the previous epoch can have assigned (E2).
     pub start: Lsn,
@@ -75,9 +113,8 @@ pub struct EpochStart {
     /// The epoch lease in ms: how long an RO may serve strong reads after the clock reading that the RW last
     /// echoed. The next epoch starts once all these leases have expired (E3, R6).
     ///
-    /// From log format 4 on, the upper 32 bits hold the epoch's [id](EpochStart::id), so that every copy and
-    /// comparison of this struct includes it; the released struct cannot gain a field. Read the lease with
-    /// [`EpochStart::lease`].
+    /// It is below 2^32. Version 0.1.2 kept the [id](EpochStart::id) in the upper 32 bits, so all methods still
+    /// accept one that a program has put there.
     pub lease_ms: u64,
     /// The RW's node id. A starting node thus learns from the log alone whether it was the last RW, and no
     /// other file can contradict that. If two nodes start the same epoch at the same LSN, the id makes their
@@ -85,8 +122,8 @@ pub struct EpochStart {
     pub node: Uuid,
 }
 
-/// Keeps the id out of `lease_ms`, which embedded replicas of version 0.1.1 read.
-#[derive(Serialize, Deserialize)]
+/// An [`EpochStart`] with the id in a field of its own.
+#[derive(PartialEq, Serialize, Deserialize)]
 struct EpochJson {
     epoch: Epoch,
     start: Lsn,
@@ -102,7 +139,7 @@ impl From<EpochJson> for EpochStart {
     fn from(json: EpochJson) -> EpochStart {
         let EpochJson { epoch, start, previous_end, previous_chain, lease_ms, node, id } = json;
         let start = EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node };
-        if id.is_some() { start.with_id(id) } else { start }
+        start.with_id(id.or(start.id()))
     }
 }
 
@@ -113,19 +150,44 @@ impl From<EpochStart> for EpochJson {
     }
 }
 
+impl PartialEq for EpochStart {
+    fn eq(&self, other: &EpochStart) -> bool {
+        EpochJson::from(*self) == EpochJson::from(*other)
+    }
+}
+
+impl fmt::Debug for EpochStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EpochStart")
+            .field("epoch", &self.epoch)
+            .field("id", &self.id())
+            .field("start", &self.start)
+            .field("previous_end", &self.previous_end)
+            .field("previous_chain", &self.previous_chain)
+            .field("lease_ms", &self.lease_ms)
+            .field("node", &self.node)
+            .finish()
+    }
+}
+
 impl EpochStart {
     /// The epoch's random id, unless it started before log format 4 or is the log's first (E6).
     ///
     /// After a rollback, an RW repeats every other field.
     pub fn id(&self) -> Option<NonZeroU32> {
-        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32)
+        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32).or(self.epoch.id.and_then(|id| id.0))
     }
 
     /// The same epoch with another id.
     #[must_use]
     pub fn with_id(self, id: Option<NonZeroU32>) -> EpochStart {
-        let id = u64::from(id.map_or(0, NonZeroU32::get));
-        EpochStart { lease_ms: id << u32::BITS | u64::from(self.lease_ms as u32), ..self }
+        let lease_ms = self.lease_ms as u32;
+        if self.epoch.id.is_none() {
+            // No log has such an epoch, so no program reads its lease.
+            return EpochStart { lease_ms: lease_word(lease_ms, id), ..self };
+        }
+        let epoch = Epoch { id: Some(CarriedId(id)), ..self.epoch };
+        EpochStart { epoch, lease_ms: lease_ms.into(), ..self }
     }
 
     /// The epoch lease.
@@ -138,6 +200,11 @@ impl EpochStart {
     pub fn outlives_rw(&self) -> Duration {
         self.lease() + self.lease() / 4
     }
+}
+
+/// The lease in the lower half, and the id or 0 in the upper half.
+pub(crate) fn lease_word(lease_ms: u32, id: Option<NonZeroU32>) -> u64 {
+    u64::from(id.map_or(0, NonZeroU32::get)) << u32::BITS | u64::from(lease_ms)
 }
 
 /// All epochs of a log, oldest first. With the chained checksum it identifies a history (E1, E2).
@@ -171,7 +238,7 @@ impl History {
 
     /// The newest epoch's number; [`Epoch::NONE`] if there is none.
     pub fn epoch(&self) -> Epoch {
-        self.current().map_or(Epoch::NONE, |current| current.epoch)
+        self.current().map_or(Epoch::NONE, |current| current.with_id(None).epoch)
     }
 
     /// The start of the first epoch that has an [id](EpochStart::id). All later ones have one too.
@@ -368,6 +435,37 @@ mod tests {
         let json = serde_json::to_value(start).unwrap();
         assert_eq!((&json["lease_ms"], &json["id"]), (&400.into(), &u32::MAX.into()));
         assert_eq!(serde_json::from_value::<EpochStart>(json).unwrap(), start);
+    }
+
+    #[test]
+    fn programs_from_before_and_after_epoch_ids_see_what_they_expect() {
+        let id = NonZeroU32::new(7);
+        let literal = |epoch, lease_ms| EpochStart {
+            epoch,
+            start: Lsn::ZERO,
+            previous_end: Lsn::ZERO,
+            previous_chain: 0,
+            lease_ms,
+            node: Uuid::nil(),
+        };
+        let epoch = Epoch::new(2);
+        let start = literal(epoch, 400).with_id(id);
+        assert_eq!((start.lease_ms, start.id()), (400, id));
+        assert_eq!(literal(start.epoch, start.lease_ms), start, "a copy of each field has the id");
+        assert_eq!(literal(History(vec![start]).epoch(), 400).id(), None);
+
+        let packed = literal(epoch, 7 << 32 | 400);
+        assert_eq!((packed, packed.id(), packed.lease()), (start, id, start.lease()));
+        assert_eq!(serde_json::to_value(packed).unwrap(), serde_json::to_value(start).unwrap());
+        assert_eq!(crate::internal::stored_lease(&start), packed.lease_ms);
+
+        assert!(start.epoch == epoch && start.epoch.cmp(&epoch).is_eq());
+        assert!(std::collections::HashSet::from([epoch]).contains(&start.epoch));
+        assert_eq!(serde_json::to_string(&start.epoch).unwrap(), "2");
+        for limit in [Epoch::default(), Epoch::new(u64::MAX)] {
+            let start = literal(limit, 400).with_id(id);
+            assert!(matches!(start.epoch, Epoch::NONE | Epoch::MAX) && start.id() == id);
+        }
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+use std::num::NonZeroU32;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::epoch::lease_word;
 use crate::{Epoch, EpochStart, Lsn};
 
 const UNKNOWN_PREFIX: &str = "unknown-";
@@ -14,6 +17,16 @@ pub struct ObservedAges {
     pub epoch: EpochStart,
     /// Each is an LSN, and the least age in ms of the records up to it. The oldest comes first.
     pub marks: Vec<(Lsn, u64)>,
+}
+
+/// The word in which records and checkpoints store an epoch's lease and id.
+pub fn stored_lease(start: &EpochStart) -> u64 {
+    lease_word(start.lease_ms as u32, start.id())
+}
+
+/// Sets an epoch's lease and id from a result of [`stored_lease`].
+pub fn with_stored_lease(start: EpochStart, word: u64) -> EpochStart {
+    EpochStart { lease_ms: word, ..start }.with_id(NonZeroU32::new((word >> u32::BITS) as u32))
 }
 
 /// Stands in a member list for the address of `node`, which the list's holder does not know (F24).

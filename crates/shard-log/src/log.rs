@@ -460,7 +460,7 @@ impl ShardLog {
         Some(read(match map.get(hash, name) {
             Some(shard) => shard,
             None => {
-                idle = self.idle_shard(name)?;
+                idle = self.lend(*self.idle_shard(name)?, name);
                 &idle
             }
         }))

@@ -1,5 +1,6 @@
 mod evict;
 mod idle;
+mod newest;
 mod older;
 
 use std::collections::{VecDeque, vec_deque};
@@ -15,6 +16,7 @@ use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::Cold;
+use newest::Newest;
 use older::Older;
 
 /// Where a shard begins and ends, at one instant.
@@ -120,7 +122,7 @@ impl Size {
 pub struct Shard {
     head: Seqno,
     horizon: Lsn,
-    newest: Bytes,
+    newest: Newest,
     newest_meta: PackedMeta,
     older: Older,
     cold: Option<Box<Cold>>,
@@ -135,7 +137,7 @@ impl Shard {
         Shard {
             head: seqno,
             horizon,
-            newest: data,
+            newest: Newest::Data(data),
             newest_meta: meta,
             older: Older::default(),
             cold: None,
@@ -147,7 +149,7 @@ impl Shard {
     ///
     /// Panics if there are no entries, fewer than `metas`, or if they exceed the largest seqno.
     pub fn of(lo: Seqno, lsn: Lsn, mut entries: VecDeque<Bytes>, mut metas: VecDeque<PackedMeta>) -> Shard {
-        let newest = entries.pop_back().expect("a shard has at least one entry");
+        let newest = Newest::Data(entries.pop_back().expect("a shard has at least one entry"));
         let newest_meta = metas.pop_back().unwrap_or_default();
         let older = Older::of(entries, metas);
         assert!(
@@ -179,7 +181,7 @@ impl Shard {
             self.horizon = lsn;
         }
         self.head = seqno;
-        self.older.push(replace(&mut self.newest, data), replace(&mut self.newest_meta, meta));
+        self.older.push(self.newest.replace(data), replace(&mut self.newest_meta, meta));
         Ok(size)
     }
 
@@ -261,7 +263,7 @@ impl Shard {
     /// The entries at both ends of the queue below the head; the head if there are none.
     #[inline]
     pub(crate) fn ends(&self) -> (&Bytes, &Bytes) {
-        self.older.ends().unwrap_or((&self.newest, &self.newest))
+        self.older.ends().unwrap_or((self.newest.data(), self.newest.data()))
     }
 
     #[inline]
@@ -272,7 +274,7 @@ impl Shard {
     /// The head's data, unless the shard is idle.
     #[inline]
     pub fn resident_head(&self) -> Option<&Bytes> {
-        (!self.is_idle()).then_some(&self.newest)
+        (!self.is_idle()).then_some(self.newest.data())
     }
 
     /// The head's data. Panics if the shard is [idle](Shard::is_idle).
@@ -280,16 +282,22 @@ impl Shard {
         self.resident_head().expect("the shard is not idle")
     }
 
-    /// The entry with the largest seqno. Panics if the shard is [idle](Shard::is_idle).
+    /// The entry with the largest seqno.
+    ///
+    /// For an [idle](Shard::is_idle) shard of a [`ShardLog`](crate::ShardLog), it reads a file while the log's lock is
+    /// held, and panics if that fails. Nodes use [`Shard::resident_head`] instead.
     #[inline]
     pub fn head_entry(&self) -> Entry {
+        if let Newest::Evicted(source) = &self.newest {
+            return source.read(self.head, self.newest_meta.lsn());
+        }
         Entry { seqno: self.head, data: self.head_data().clone() }
     }
 
     /// The data of the resident entries from `from` on.
     pub fn entries_from(&self, from: Seqno) -> Entries<'_> {
         let first = self.index(from);
-        let newest = (first < self.len()).then_some(&self.newest);
+        let newest = (first < self.len()).then_some(self.newest.data());
         self.older.from(first).chain(newest)
     }
 
@@ -297,7 +305,7 @@ impl Shard {
     pub(crate) fn size(&self) -> Size {
         Size {
             entries: self.len() as u64,
-            data_bytes: self.older.bytes() + self.newest.len() as u64,
+            data_bytes: self.older.bytes() + self.newest.data().len() as u64,
             metas: self.older.metas() as u64 + u64::from(self.has_metas() && !self.is_idle()),
         }
     }

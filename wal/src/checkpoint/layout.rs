@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use headwater_protocol::internal::{stored_lease, with_stored_lease};
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
 use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn, formats};
 use headwater_shard_log::LogFormat;
@@ -98,9 +99,10 @@ pub(super) fn encode_head(
 }
 
 fn encode_epoch(start: &EpochStart) -> Vec<u8> {
-    let EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node } = *start;
+    let lease = stored_lease(start);
+    let EpochStart { epoch, start, previous_end, previous_chain, lease_ms: _, node } = *start;
     let [node_low, node_high] = bytemuck::cast::<[u8; 16], [u64; 2]>(node.into_bytes());
-    words([epoch.get(), start.get(), previous_end.get(), previous_chain, lease_ms, node_low, node_high])
+    words([epoch.get(), start.get(), previous_end.get(), previous_chain, lease, node_low, node_high])
 }
 
 pub(super) fn encode_trailer(
@@ -262,14 +264,15 @@ pub fn inspect_prefix(path: &Path, prefix: &[u8]) -> Result<Option<Metadata>, Op
 }
 
 fn decode_epoch(bytes: &[u8]) -> EpochStart {
-    EpochStart {
+    let start = EpochStart {
         epoch: Epoch::new(word(bytes, 0)),
         start: Lsn::new(word(bytes, 8)),
         previous_end: Lsn::new(word(bytes, 16)),
         previous_chain: word(bytes, 24),
-        lease_ms: word(bytes, 32),
+        lease_ms: 0,
         node: Uuid::from_bytes(bytemuck::cast([word(bytes, 40), word(bytes, 48)])),
-    }
+    };
+    with_stored_lease(start, word(bytes, 32))
 }
 
 struct Header {

@@ -1,6 +1,6 @@
 //! Turns a replayed state into the data directory of a new cluster.
 
-use headwater_protocol::{LastRecord, Lsn};
+use headwater_protocol::{EpochStart, LastRecord, Lsn};
 use headwater_wal::DataDir;
 use headwater_wal::checkpoint::{Info, Metadata};
 use headwater_wal::internal::{StoredMode, reset_for_new_cluster};
@@ -70,7 +70,7 @@ impl<'a> Destination<'a> {
         history.0.retain(|epoch| epoch.epoch <= from.epoch);
         if let Some(current) = history.0.last_mut() {
             // The new cluster has no leases to wait for, and this directory's node is its first RW.
-            (current.node, current.lease_ms) = (dir.node(), 0);
+            *current = EpochStart { node: dir.node(), lease_ms: 0, ..current.with_id(None) };
         }
         let cluster_id = Uuid::new_v4();
         let about = Metadata { cluster: cluster.clone(), cluster_id, segment_bytes, history, from };

@@ -44,8 +44,14 @@ pub(super) struct Acceptor<S> {
     stop: Stop,
 }
 
-/// The connection, its protocol and its user.
-type Handshake = (Stream<TcpStream>, [u8; 8], Principal);
+/// An accepted connection.
+struct Handshake {
+    stream: Stream<TcpStream>,
+    protocol: [u8; 8],
+    /// The newest version that both sides have.
+    version: u16,
+    principal: Principal,
+}
 
 impl<S: Service> Acceptor<S> {
     pub(super) fn new(
@@ -94,7 +100,7 @@ impl<S: Service> Acceptor<S> {
             handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, peer, permit)) => handshake??,
             () = self.stop.stopped() => None,
         };
-        let Some((mut stream, protocol, principal)) = handshake else { return Ok(None) };
+        let Some(Handshake { mut stream, protocol, version, principal }) = handshake else { return Ok(None) };
         if protocol != CLIENT {
             return self.attach(into_wire(stream)?, principal).map(|()| None);
         }
@@ -113,7 +119,7 @@ impl<S: Service> Acceptor<S> {
             None => reserved(),
         };
         let gate = Gate::new(Some(principal.into()), account).until_revoked(&self.guard);
-        let mut session = Session::new(gate, self.service.clone(), self.limits.clone());
+        let mut session = Session::new(gate, self.service.clone(), self.limits.clone()).with_version(version);
         session.run(&mut stream, lane, &stop).await?;
         if !session.is_paused() {
             return Ok(None);
@@ -180,16 +186,19 @@ impl<S: Service> Acceptor<S> {
         ours[FLAGS_AT] = flags;
         stream.write_all(&ours).await?;
         stream.flush().await?;
-        let refused = match VERSIONS.common(theirs) {
-            None => Some(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
-            Some(_) => admitted.err().map(str::to_owned),
+        let agreed = match VERSIONS.common(theirs) {
+            None => Err(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
+            Some(version) => admitted.map(|()| version).map_err(str::to_owned),
         };
-        if let Some(why) = refused {
-            stream.shutdown().await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        }
+        let version = match agreed {
+            Ok(version) => version,
+            Err(why) => {
+                stream.shutdown().await?;
+                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            }
+        };
         let principal = self.guard.authenticate(&mut stream).await?;
-        Ok(Some((stream, protocol, principal)))
+        Ok(Some(Handshake { stream, protocol, version, principal }))
     }
 }
 

@@ -37,6 +37,14 @@ pub(crate) fn decode(Frame { kind, id, body }: Frame) -> Result<(Message, u32), 
     Ok((message(frame.request), frame.deadline_ms))
 }
 
+/// Notes what a client of this protocol version cannot handle.
+#[inline]
+pub(crate) fn adapt(operation: &mut Operation, version: u16) {
+    if let Operation::WatchPrefix { prefix, .. } = operation {
+        prefix.has_legacy_watcher = version < v2::IDS_VERSION;
+    }
+}
+
 #[inline]
 pub(crate) fn message(request: v2::Request) -> Message {
     Message::Operation(match request {

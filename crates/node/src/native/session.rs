@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{AbortHandle, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use headwater_protocol::frame::VERSIONS;
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_security::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -69,6 +70,8 @@ impl Limits {
 }
 
 pub(crate) struct Session<S> {
+    /// The newest protocol version that both sides have.
+    version: u16,
     lane: Lane,
     gate: Gate,
     service: Gated<S>,
@@ -98,6 +101,7 @@ impl<S: Service> Session<S> {
     pub(crate) fn new(gate: Gate, service: Arc<S>, limits: Arc<Limits>) -> Session<S> {
         let account = gate.account();
         Session {
+            version: VERSIONS.newest,
             lane: Lane::Data,
             service: Gated::new(service),
             limits,
@@ -115,6 +119,10 @@ impl<S: Service> Session<S> {
             is_shedding: false,
             stopping: false,
         }
+    }
+
+    pub(crate) fn with_version(self, version: u16) -> Session<S> {
+        Session { version, ..self }
     }
 
     /// Serves the client until it leaves or misbehaves, the node stops, or the session [pauses](Session::is_paused).

@@ -153,6 +153,15 @@ impl ShardLog {
         (self.idle_shards() > 0).then(|| Some(Box::new(self.packed.read().idle.get(name)?.0)))?
     }
 
+    /// Prepares the copy of an idle shard for a reader, which may ask for its [head](Shard::head_entry).
+    #[cold]
+    pub(super) fn lend(&self, mut idle: Shard, name: &str) -> Shard {
+        if let Some(store) = self.store() {
+            idle.read_head_from(store, name);
+        }
+        idle
+    }
+
     /// A shard, for a change that leaves it idle or active. An idle one is copied to `idle`, for [`ShardLog::update_idle`].
     #[inline(always)]
     pub(super) fn shard_mut<'a>(

@@ -55,6 +55,6 @@ impl ShardLog {
         let (idle, removal) = packed.idle.get(name).unzip();
         let removal = removal.or_else(|| Some(packed.deleted.get(name)?.1));
         drop(packed);
-        read(idle.as_ref(), removal.flatten())
+        read(idle.map(|shard| self.lend(shard, name)).as_ref(), removal.flatten())
     }
 }

@@ -46,7 +46,7 @@ impl Shard {
 
     /// The size of its data without a resident head.
     pub fn bytes_below_head(&self) -> u64 {
-        self.data_bytes() - self.newest.len() as u64
+        self.data_bytes() - self.newest.data().len() as u64
     }
 
     /// The seqnos of the resident entries that belong in a layer of `range`.
@@ -80,7 +80,7 @@ impl Shard {
     pub(crate) fn memory(&self) -> (u64, u64) {
         let older = entries_memory(self.older.len() as u64, self.older.bytes())
             + metas_memory(self.older.metas() as u64);
-        (older, entries_memory(1, self.newest.len() as u64))
+        (older, entries_memory(1, self.newest.data().len() as u64))
     }
 
     /// The LSN at `part / whole` of the way from the first resident entry to the head.

@@ -1,14 +1,16 @@
 //! A shard whose head is evicted too (H11).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use headwater_protocol::{Lsn, PackedMeta, Seqno};
 
-use super::{Older, Shard, Size};
+use super::newest::HeadSource;
+use super::{Newest, Older, Shard, Size};
 use crate::memory::idle_memory;
 use crate::packed::{Pack, put, take};
-use crate::{Cold, entries_memory, metas_memory, shards_memory};
+use crate::{Cold, ColdStore, entries_memory, metas_memory, shards_memory};
 
 /// No read is later, so none overwrites it.
 pub(super) const IDLE: u64 = u64::MAX;
@@ -20,12 +22,17 @@ impl Shard {
         Shard {
             head,
             horizon,
-            newest: Bytes::new(),
+            newest: Newest::Data(Bytes::new()),
             newest_meta,
             older: Older::default(),
             cold,
             read_at: IDLE.into(),
         }
+    }
+
+    /// Lets [`Shard::head_entry`] read the head of this copy of the idle shard `name`.
+    pub(crate) fn read_head_from(&mut self, store: &Arc<dyn ColdStore>, name: &str) {
+        self.newest = Newest::Evicted(Box::new(HeadSource::new(store.clone(), name)));
     }
 
     /// Whether all its entries are [evicted](Shard::cold). That needs log format 4.
@@ -74,7 +81,7 @@ impl Shard {
 
     /// The memory that the eviction of its head frees.
     pub(crate) fn head_memory(&self) -> u64 {
-        let head = entries_memory(1, self.newest.len() as u64) + metas_memory(self.has_metas().into());
+        let head = entries_memory(1, self.newest.data().len() as u64) + metas_memory(self.has_metas().into());
         head + self.overhead() - idle_memory(1 + self.cold().map_or(0, Cold::marks))
     }
 
@@ -83,16 +90,17 @@ impl Shard {
         assert!(self.len() == 1 && self.head < Seqno::MAX, "the shard cannot become idle");
         let (head, lsn) = (self.head.get(), self.newest_meta.lsn());
         let cold = self.cold.get_or_insert_with(|| Box::new(Cold::starting_at(head, lsn)));
-        cold.extend(1, self.newest.len() as u64, lsn..=lsn);
+        cold.extend(1, self.newest.data().len() as u64, lsn..=lsn);
         self.read_at = IDLE.into();
-        std::mem::take(&mut self.newest)
+        self.newest.replace(Bytes::new())
     }
 
     /// Undoes [`Shard::evict_head`].
     pub(crate) fn restore_head(&mut self, data: Bytes) {
         self.cold.take_if(|cold| cold.len() == 1);
         self.cold.iter_mut().for_each(|cold| cold.pop(data.len() as u64));
-        (self.newest, self.read_at) = (data, 0.into());
+        self.newest = Newest::Data(data);
+        self.read_at = 0.into();
     }
 
     /// Like [`Shard::append`], for an idle shard.

@@ -9,6 +9,7 @@
 //! | Log format 2 | `format-2.tar.gz`, and a scripted 42e1fe9 RO that tests the refusals |
 //! | Log format 3 | `format-3*.tar.gz`, and an upgrade of the older releases' data |
 //! | Log format 4, with its archive, export, feed positions, policies and stubs | `format-4-1cc7b16e.tar.gz` |
+//! | Epoch ids and expired tombstones, as earlier programs see them | `before_format_4.rs` |
 //! | Feed positions, removals in checkpoints | `format-3-removals.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Retention policies | `retention.tar.gz`, `format-3-be823bd.tar.gz` |
 //! | Stubs of offloaded files | `format-3-offloaded.tar.gz`, `format-3-be823bd.tar.gz` |
@@ -61,3 +62,4 @@ mod client_protocol_4;
 mod json_messages;
 mod replication;
 mod format_gate;
+mod before_format_4;

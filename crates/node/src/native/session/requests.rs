@@ -150,7 +150,7 @@ impl<S: Service> Session<S> {
             self.service.settle(false);
             Box::pin(unblock(|| codec::decode(frame))).await
         };
-        let (operation, deadline_ms) = match decoded {
+        let (mut operation, deadline_ms) = match decoded {
             Ok((Message::Operation(operation), deadline_ms)) => (operation, deadline_ms),
             Ok((Message::Unwatch(watch), _)) => {
                 // `finish_ready` removes the entry when the stream ends. Until then, its id cannot be reused.
@@ -183,6 +183,7 @@ impl<S: Service> Session<S> {
             }
             Err(malformed) => return Err(malformed_frame(&malformed)),
         };
+        codec::adapt(&mut operation, self.version);
         let admitted = 'admitted: {
             let error = match self.gate.check(operation) {
                 Ok(Checked::Admitted(admitted)) => break 'admitted admitted,

@@ -78,6 +78,9 @@ fn h11_every_change_read_and_copy_works_on_idle_shards() {
             let at = lsn(random.usize(number.saturating_sub(30)..=number));
             model.for_each_shard(|name, expected| {
                 assert_eq!(node.log.head(name.as_str()).unwrap().0, expected.head_entry());
+                assert_eq!(node.log.read(name.as_str(), Shard::head_entry), Some(expected.head_entry()));
+                let head = node.log.read_with_removal(name.as_str(), |shard, _| shard.map(Shard::head_entry));
+                assert_eq!(head, Some(expected.head_entry()));
                 let earlier = node.log.read(name.as_str(), |shard| shard.at(at)).unwrap();
                 assert!(earlier == expected.at(at) || (earlier.is_none() && at < expected.bounds().lsn));
             });
