@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use headwater_client::{Consistency, RetentionPolicy};
+use headwater_client::{Client, Consistency, Options, RetentionPolicy};
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{Error, ShardInfo, frame};
@@ -81,7 +81,9 @@ impl RawWatch {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_prefix_watch_fails_only_where_it_would_skip_the_entries_of_a_reused_name() {
     let cluster = Cluster::start(&[("retention-every", "20ms")], &["tcp"]).await;
-    let client = cluster.client().await;
+    // The recorded history of the harness does not allow for reused names.
+    let options = Options { nodes: vec![cluster.rw.address().into()], ..Options::default() };
+    let client = Client::connect(options).await.unwrap();
     let name = shard("s/reused");
     client.append(&name, "old".into()).await.unwrap();
     client.delete(&name).await.unwrap();
