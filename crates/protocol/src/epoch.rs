@@ -19,8 +19,7 @@ use carried_id::CarriedId;
 #[serde(from = "Number", into = "Number")]
 pub struct Epoch {
     number: u64,
-    /// `None` only in [`Epoch::NONE`] and [`Epoch::MAX`], which could otherwise not serve as patterns.
-    id: Option<CarriedId>,
+    id: CarriedId,
 }
 
 /// An epoch's serialized form.
@@ -49,8 +48,7 @@ impl Epoch {
 
     /// The epoch with this number.
     pub const fn new(number: u64) -> Epoch {
-        let id = if number == 0 || number == u64::MAX { None } else { Some(CarriedId(None)) };
-        Epoch { number, id }
+        Epoch { number, id: CarriedId::new(None) }
     }
 
     /// The epoch's number.
@@ -175,19 +173,14 @@ impl EpochStart {
     ///
     /// After a rollback, an RW repeats every other field.
     pub fn id(&self) -> Option<NonZeroU32> {
-        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32).or(self.epoch.id.and_then(|id| id.0))
+        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32).or(self.epoch.id.get())
     }
 
     /// The same epoch with another id.
     #[must_use]
     pub fn with_id(self, id: Option<NonZeroU32>) -> EpochStart {
-        let lease_ms = self.lease_ms as u32;
-        if self.epoch.id.is_none() {
-            // No log has such an epoch, so no program reads its lease.
-            return EpochStart { lease_ms: lease_word(lease_ms, id), ..self };
-        }
-        let epoch = Epoch { id: Some(CarriedId(id)), ..self.epoch };
-        EpochStart { epoch, lease_ms: lease_ms.into(), ..self }
+        let epoch = Epoch { id: CarriedId::new(id), ..self.epoch };
+        EpochStart { epoch, lease_ms: (self.lease_ms as u32).into(), ..self }
     }
 
     /// The epoch lease.
@@ -200,11 +193,6 @@ impl EpochStart {
     pub fn outlives_rw(&self) -> Duration {
         self.lease() + self.lease() / 4
     }
-}
-
-/// The lease in the lower half, and the id or 0 in the upper half.
-pub(crate) fn lease_word(lease_ms: u32, id: Option<NonZeroU32>) -> u64 {
-    u64::from(id.map_or(0, NonZeroU32::get)) << u32::BITS | u64::from(lease_ms)
 }
 
 /// All epochs of a log, oldest first. With the chained checksum it identifies a history (E1, E2).
@@ -462,9 +450,11 @@ mod tests {
         assert!(start.epoch == epoch && start.epoch.cmp(&epoch).is_eq());
         assert!(std::collections::HashSet::from([epoch]).contains(&start.epoch));
         assert_eq!(serde_json::to_string(&start.epoch).unwrap(), "2");
-        for limit in [Epoch::default(), Epoch::new(u64::MAX)] {
-            let start = literal(limit, 400).with_id(id);
-            assert!(matches!(start.epoch, Epoch::NONE | Epoch::MAX) && start.id() == id);
+        const SECOND: Epoch = Epoch::new(2);
+        for id in [None, NonZeroU32::new(1), Some(NonZeroU32::MAX)] {
+            let start = literal(epoch, 400).with_id(id);
+            assert!(matches!(start.epoch, SECOND) && !matches!(start.epoch, Epoch::NONE));
+            assert_eq!(start.id(), id);
         }
     }
 

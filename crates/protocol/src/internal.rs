@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::epoch::lease_word;
 use crate::{Epoch, EpochStart, Lsn};
 
 const UNKNOWN_PREFIX: &str = "unknown-";
@@ -19,9 +18,10 @@ pub struct ObservedAges {
     pub marks: Vec<(Lsn, u64)>,
 }
 
-/// The word in which records and checkpoints store an epoch's lease and id.
+/// The word that records and checkpoints store: the epoch's lease in the lower half, and its id or 0 in the upper half.
 pub fn stored_lease(start: &EpochStart) -> u64 {
-    lease_word(start.lease_ms as u32, start.id())
+    let id = start.id().map_or(0, NonZeroU32::get);
+    u64::from(id) << u32::BITS | u64::from(start.lease_ms as u32)
 }
 
 /// Sets an epoch's lease and id from a result of [`stored_lease`].

@@ -1,37 +1,32 @@
 //! The place of an epoch's id in memory.
+#![allow(unsafe_code)]
 
-use std::cmp::Ordering;
-use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
+use std::ptr;
 
 /// The id of the [`EpochStart`](super::EpochStart) that an [`Epoch`](super::Epoch) is part of.
 ///
 /// Released programs build that struct with literals and read each of its fields, so only a field's private contents
-/// can hold the id. All values are equal, so that epochs compare and hash by their numbers alone.
-#[derive(Clone, Copy, Eq)]
-pub(super) struct CarriedId(pub(super) Option<NonZeroU32>);
+/// can hold the id. They also compare and hash epochs by their numbers alone, and use epoch constants as patterns, which
+/// needs a derived `PartialEq`. So the id, plus one, is the address of a reference to `()`: the derived traits see only
+/// the `()`, and treat all values as equal.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct CarriedId(&'static ());
 
-impl PartialEq for CarriedId {
-    #[inline]
-    fn eq(&self, _: &CarriedId) -> bool {
-        true
+const _: () = assert!(usize::BITS > u32::BITS, "an address must hold an id plus one");
+
+impl CarriedId {
+    pub(super) const fn new(id: Option<NonZeroU32>) -> CarriedId {
+        let address = match id {
+            Some(id) => id.get() as usize + 1,
+            None => 1,
+        };
+        // SAFETY: The address is not null, and `()` has size 0 and alignment 1. Such a reference is valid without
+        // provenance, and no access through it touches memory.
+        CarriedId(unsafe { &*ptr::without_provenance::<()>(address) })
     }
-}
 
-impl Ord for CarriedId {
-    #[inline]
-    fn cmp(&self, _: &CarriedId) -> Ordering {
-        Ordering::Equal
+    pub(super) fn get(self) -> Option<NonZeroU32> {
+        NonZeroU32::new((ptr::from_ref(self.0).addr() - 1) as u32)
     }
-}
-
-impl PartialOrd for CarriedId {
-    #[inline]
-    fn partial_cmp(&self, other: &CarriedId) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Hash for CarriedId {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
 }

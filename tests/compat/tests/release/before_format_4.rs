@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use headwater_client::{Client, Consistency, Options, RetentionPolicy};
+use headwater_client::{Consistency, RetentionPolicy};
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{Error, ShardInfo, frame};
+use headwater_tests::internal::flags::FREQUENT_RETENTION;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_wal::{check_log, checkpoint};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::client_protocol_2::shard;
-use crate::stored_format_3::unpack;
+use crate::support::unpack;
 
 /// The id in the name of the second epoch's directory in the archive.
 const STORED_ID: u32 = 0x78bb_3794;
@@ -80,10 +81,9 @@ impl RawWatch {
 /// A client before protocol 4 delivers only the seqnos above the last tombstone that it has received for a name.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_prefix_watch_fails_only_where_it_would_skip_the_entries_of_a_reused_name() {
-    let cluster = Cluster::start(&[("retention-every", "20ms")], &["tcp"]).await;
+    let cluster = Cluster::start(&[FREQUENT_RETENTION], &["tcp"]).await;
     // The recorded history of the harness does not allow for reused names.
-    let options = Options { nodes: vec![cluster.rw.address().into()], ..Options::default() };
-    let client = Client::connect(options).await.unwrap();
+    let client = cluster.rw.unrecorded_client().await;
     let name = shard("s/reused");
     client.append(&name, "old".into()).await.unwrap();
     client.delete(&name).await.unwrap();
