@@ -11,6 +11,7 @@ use headwater_harness::accidents::Recovery;
 use headwater_harness::application::Applications;
 use headwater_harness::files::copy_all;
 use headwater_harness::history::History;
+use headwater_harness::internal::{FaultTestbed, heal, heal_until_stable};
 use headwater_harness::load::Load;
 use headwater_protocol::{CommitMode, Consistency, Epoch};
 use std::sync::Arc;
@@ -29,7 +30,6 @@ mod files;
 mod liveness;
 mod options;
 mod prune;
-mod recovery;
 mod report;
 mod strace;
 mod testbed;
@@ -43,15 +43,15 @@ use report::Report;
 
 /// Shards that the clients write.
 const SHARDS: usize = 3;
-/// Bytes of the writers' entries, one writer each: two meet in every shard.
+/// The entry size of each writer, in bytes. Two writers share each shard.
 const WRITERS: [usize; 2 * SHARDS] = [60, 120, 300, 700, 1500, 4000];
 /// The atomic workload's clients pause this many times as long as the others.
 const ATOMIC_SLOWDOWN: u32 = 4;
 /// Writes that must be accepted between two faults.
 const WRITES_BETWEEN: u64 = 30;
-/// How long a cluster with nothing wrong may take until it accepts them, or a node until it gives all that it holds.
+/// The timeout of each wait for the cluster.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The part of the time, at most one in so many, in which the history is judged while it goes on.
+/// Checks of the history between faults take at most 1 / `JUDGING_PART` of a run's time.
 const JUDGING_PART: u32 = 30;
 
 /// Starts a cluster, injects faults, and verifies the clients' history.
@@ -100,7 +100,7 @@ pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     Ok(out.outcome(exit, &chaos.report, || chaos.report.people(out)))
 }
 
-/// A run.
+/// The state of one run.
 struct Chaos {
     out: Output,
     rng: Rng,
@@ -142,7 +142,7 @@ impl Chaos {
         })
     }
 
-    /// An error if a fault was asked for by name that cannot be had.
+    /// Fails if `--only` names a fault that this run cannot inject.
     fn check_only(&self) -> Result<(), Failure> {
         for fault in &self.only {
             if let Some(why) = self.obstacle(*fault) {
@@ -152,18 +152,18 @@ impl Chaos {
         Ok(())
     }
 
-    /// One line for each thing that is done.
+    /// Prints one line of progress, and keeps it for `chaos.log`.
     fn say(&mut self, what: String) {
         let line = format!("{:>7.3} s  {what}", self.began.elapsed().as_secs_f64());
         if !self.out.is_json() {
-            // Whoever has read enough of this still wants the verdict: the exit code has it.
+            // The run continues if its output is closed, because the exit code still gives the verdict.
             let _ = writeln!(io::stdout(), "{line}");
         }
         let now = humantime::format_rfc3339_micros(std::time::SystemTime::now());
         self.said.push(format!("{now} {line}"));
     }
 
-    /// All of it. An error says what the cluster did not do.
+    /// Injects the faults, and then runs the final checks. An error says why the run could not finish.
     async fn exercise_and_judge(&mut self, args: &ChaosArgs) -> Result<(), String> {
         let exercised = async {
             let exercised = self.exercise(args).await;
@@ -172,14 +172,14 @@ impl Chaos {
             self.stop_load().await;
             exercised?;
             self.cluster.endpoints.check()?;
-            let rw = self.stable_rw().await?;
+            let rw = heal_until_stable(self, Recovery::Unattended).await?;
             self.compare(rw).await
         };
-        // What the helpers of tests find impossible they say by a panic.
+        // The harness reports some failures by panicking.
         let held = AssertUnwindSafe(exercised).catch_unwind().await;
         let held =
             held.unwrap_or_else(|_| Err("the harness panicked; see standard error for the location".into()));
-        // Whatever came of it; and only now, as what the nodes hold at the end was told to a client, too.
+        // The history is checked even after a failure. This comes last, because the final reads are part of it.
         self.judge().await?;
         self.find_lost_writes(&held?);
         match self.report.atomic.unsettled {
@@ -188,10 +188,10 @@ impl Chaos {
         }
     }
 
-    /// Disturbs a cluster until its time is over.
+    /// Starts the cluster and the load, and injects faults until the time or the rounds are used up.
     async fn exercise(&mut self, args: &ChaosArgs) -> Result<(), String> {
         self.cluster.start().await?;
-        let mut rw = self.heal(Recovery::PATIENT).await?;
+        let mut rw = heal(self, Recovery::PATIENT).await?;
         self.start_load().await;
         let mut applications = None;
         if let Some(load) = self.load.as_mut().filter(|_| args.embedded) {
@@ -203,7 +203,8 @@ impl Chaos {
             self.say(format!("skipping {fault}: {why}"));
             self.report.skipped.insert(fault, why);
         }
-        let (mut round, mut judged) = (0, Duration::ZERO);
+        let mut round = 0;
+        let mut judged = Duration::ZERO;
         let mut faults: Vec<Fault> = Vec::new();
         while self.report.is_right()
             && args.rounds.map_or(self.began.elapsed().as_secs() < args.seconds, |rounds| round <= rounds)
@@ -218,7 +219,7 @@ impl Chaos {
                 self.say(applications.disturb().await);
             }
             self.inflict(fault, rw).await?;
-            rw = self.heal(Recovery::PATIENT).await?;
+            rw = heal(self, Recovery::PATIENT).await?;
             self.prune_if_due().await?;
             self.undisturbed().await?;
             self.cluster.endpoints.check()?;
@@ -270,11 +271,12 @@ impl Chaos {
         }
     }
 
-    /// Lets the clients get on for a while with nothing wrong.
+    /// Lets the clients run without a fault, until they have committed [`WRITES_BETWEEN`] writes.
     async fn undisturbed(&mut self) -> Result<(), String> {
         let Some(progress) = self.load.as_ref().map(|load| load.progress().clone()) else { return Ok(()) };
-        let (wanted, began) = (progress.committed() + WRITES_BETWEEN, Instant::now());
-        self.pause(0..500).await;
+        let wanted = progress.committed() + WRITES_BETWEEN;
+        let began = Instant::now();
+        self.rest(0..500).await;
         while progress.committed() < wanted {
             if began.elapsed() > PATIENCE {
                 return Err(format!("too few writes committed in {PATIENCE:?} without a fault"));
@@ -284,17 +286,33 @@ impl Chaos {
         Ok(())
     }
 
-    /// Waits for a time drawn from these, ms.
-    async fn pause(&mut self, ms: std::ops::Range<u64>) -> Duration {
-        let pause = Duration::from_millis(self.rng.u64(ms));
-        tokio::time::sleep(pause).await;
-        pause
+    /// Counts the new epochs in the RW's log. If the RW does not respond, the next call counts them.
+    async fn count_elections(&mut self, rw: usize) {
+        if !self.report.etcd {
+            return;
+        }
+        let Ok(connection) = self.cluster.nodes[rw].open(PATIENCE).await else { return };
+        let Ok(report) = connection.report(PATIENCE).await else { return };
+        let earlier = report.failover.iter().flat_map(|log| &log.epochs).map(|end| end.epoch);
+        for epoch in earlier.chain([report.epoch]) {
+            let is_first = self.epochs.is_empty();
+            self.report.elections +=
+                u64::from(self.epochs.insert(epoch) && !is_first && epoch.get().is_multiple_of(Epoch::TERM));
+        }
     }
 
-    /// Ends the nodes, and completes the report.
+    /// Reports the nodes that exited unexpectedly.
+    fn report_unexpected_exits(&mut self) {
+        for ended in self.cluster.ended() {
+            self.say(ended.clone());
+            self.report.ended_by_themselves.push(ended);
+        }
+    }
+
+    /// Kills the nodes, and completes the report.
     fn end(&mut self) {
         (0..self.cluster.nodes.len()).for_each(|node| self.cluster.kill(node));
-        self.say_who_ended();
+        self.report_unexpected_exits();
         self.report.seconds = self.began.elapsed().as_secs_f64();
         self.report.without_writes_ms_max = self.history.longest_without_writes().as_millis() as u64;
         (0..self.cluster.nodes.len()).for_each(|node| self.count_rebuilds(node));
@@ -307,10 +325,12 @@ impl Chaos {
         self.report.rebuilt_diverged += aside.diverged;
     }
 
-    /// Writes down what was done and what clients were told, beside the nodes' logs and files: as much of it as there is room for.
+    /// Saves the list of faults and the clients' history beside the nodes' logs and files. If one cannot be saved, the
+    /// others still are.
     fn keep(&mut self, dir: &Path) {
         self.report.kept_in = Some(dir.display().to_string());
-        let (chaos, calls) = (dir.join("chaos.log"), dir.join("history.log"));
+        let chaos = dir.join("chaos.log");
+        let calls = dir.join("history.log");
         let said = fs::write(&chaos, self.said.join("\n") + "\n");
         let write = || {
             let mut file = BufWriter::new(File::create(&calls)?);
@@ -322,7 +342,8 @@ impl Chaos {
             write().map_err(Failure::file("write", &calls)),
         ];
         if let Ok((_, node)) = self.cluster.disk() {
-            let (from, to) = (self.cluster.nodes[node].data_dir(), dir.join(self.cluster.nodes[node].name()));
+            let from = self.cluster.nodes[node].data_dir();
+            let to = dir.join(self.cluster.nodes[node].name());
             kept.push(copy_all(&from, &to).map_err(Failure::file("copy", &from)));
         }
         kept.into_iter().filter_map(Result::err).for_each(|failure| self.out.note(failure));
@@ -377,7 +398,7 @@ mod tests {
         assert!(all.possible().contains(&Fault::KillRw) && !all.possible().contains(&Fault::Minority));
     }
 
-    /// A folder that cannot be written stands for a full disk.
+    /// A directory that cannot be written stands for a full disk.
     #[tokio::test]
     async fn an_unwritable_artifact_does_not_prevent_saving_the_others() {
         let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@
 
 mod clones;
 mod disks;
-mod promotions;
+pub(crate) mod promotions;
 mod reconfiguration;
 mod testbed;
 

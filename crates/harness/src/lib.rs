@@ -9,6 +9,7 @@
 //! | `delay` | a proxy that adds network latency |
 //! | `promotion` | promotes an RO and waits for the new epoch |
 //! | `accidents`, `files` | rolled-back, cloned and wiped disks; concurrent and interrupted promotions |
+//! | `faults` | the fault engine of chaos and the simulation: disruptions, file damage, liveness and recovery |
 //! | `health` | decides whether a cluster has recovered |
 //! | `offload` | checks that a node's shared storage has recovered, and is read |
 //! | `load` | clients whose operations are recorded in a history; `load::atomic` has those that use atomic commits |
@@ -49,3 +50,19 @@ mod ports;
 mod wait;
 #[cfg(feature = "cluster")]
 mod compat;
+#[cfg(feature = "cluster")]
+mod faults;
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::accidents::promotions::{make_rw, promote};
+    pub use crate::faults::FaultTestbed;
+    pub use crate::faults::availability::{Ability, Conditions, LogEvidence};
+    pub use crate::faults::contents::{audited_contents, contents};
+    pub use crate::faults::damage::{BLOCK_BYTES, FileDamage, files_with_extension};
+    pub use crate::faults::disruption::{Disruption, Link};
+    pub use crate::faults::liveness::{Explanation, LivenessCheck};
+    pub use crate::faults::recovery::{heal, heal_until_stable};
+}

@@ -18,11 +18,11 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use headwater_harness::internal::Link;
 use scheduler::{Process, world};
 
 pub(crate) use clock::{HOSTS_MAX, has_wrong_clock, host as host_of_this_thread, now, set_readings_free};
 pub(crate) use disk::Faults;
-pub(crate) use links::Link;
 pub(crate) use network::{Contact, address_of};
 pub(crate) use raw::{end_after, exit, fix_addresses};
 pub(crate) use scheduler::ProcessState;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use clap::ValueEnum;
 use headwater_harness::accidents::Accident;
+use headwater_harness::internal::{Ability, Conditions};
 use headwater_protocol::CommitMode;
 use serde::Serialize;
 
@@ -179,8 +180,12 @@ impl Chaos {
             Fault::Minority if self.commit.replicas() != 2 => needs("2 ROs"),
             _ if needs_etcd && !self.report.etcd => Some("needs --etcd on".into()),
             // Only two nodes are left that can confirm a write.
-            Fault::FullRoDiskAndDeadRw if self.commit.replicas() != 1 => needs("1 RO"),
-            _ if fault.disables_a_node() && self.commit.replicas() > 2 => needs("at most 2 ROs"),
+            Fault::FullRoDiskAndDeadRw if !self.must_serve_with(&[Ability::None, Ability::PromisesOnly]) => {
+                needs("1 RO")
+            }
+            _ if fault.disables_a_node() && !self.must_serve_with(&[Ability::Full, Ability::None]) => {
+                needs("at most 2 ROs")
+            }
             _ => None,
         }
     }
@@ -197,7 +202,25 @@ impl Chaos {
 
     /// Whether the ROs can elect an RW and commit without the present one.
     pub(super) fn can_replace_rw(&self) -> bool {
-        self.flag_obstacle(Fault::DeadRw).is_none()
+        self.must_serve_with(&[Ability::None])
+    }
+
+    /// Whether the cluster must serve while its RW cannot reach two ROs.
+    pub(super) fn tolerates_two_broken_links(&self) -> bool {
+        let mut conditions = self.healthy_conditions();
+        conditions.broken_links = vec![[0, 1], [0, 2]];
+        conditions.must_serve()
+    }
+
+    /// Whether the cluster must serve if the RW has the first of these abilities, and some ROs have the others.
+    fn must_serve_with(&self, abilities: &[Ability]) -> bool {
+        let mut conditions = self.healthy_conditions();
+        conditions.abilities[..abilities.len()].copy_from_slice(abilities);
+        conditions.must_serve()
+    }
+
+    fn healthy_conditions(&self) -> Conditions {
+        Conditions::healthy(self.cluster.nodes.len(), self.commit, self.report.etcd)
     }
 
     /// Without etcd, a run checks liveness only on request.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use headwater_harness::accidents::Testbed;
+use headwater_harness::internal::{Disruption, FaultTestbed};
 use headwater_protocol::CommitMode;
 
 use super::Chaos;
@@ -22,7 +23,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(5);
 impl Chaos {
     pub(super) async fn kill_in_startup(&mut self, fault: Fault) -> Result<(), String> {
         let node = self.rng.usize(..self.cluster.nodes.len());
-        self.say(format!("{fault}: kill and restart {}", self.name(node)));
+        self.log(format!("kill and restart {}", self.name(node)));
         self.cluster.kill(node);
         self.cluster.spawn(node);
         self.cluster.pause(node);
@@ -34,7 +35,7 @@ impl Chaos {
 
     pub(super) async fn kill_in_checkpoint(&mut self, fault: Fault) -> Result<(), String> {
         let node = self.rng.usize(..self.cluster.nodes.len());
-        self.say(format!("{fault}: wait for a checkpoint of {}", self.name(node)));
+        self.log(format!("wait for a checkpoint of {}", self.name(node)));
         let tracer = self.set_crash_point(node, Some("checkpoint"), &CHECKPOINT_CRASH_POINTS)?;
         self.crash_and_restart(node, tracer, TIME_LIMIT + self.time_to_write_a_checkpoint()).await;
         self.expect_progress(fault, Duration::ZERO).await
@@ -46,7 +47,7 @@ impl Chaos {
         rw: usize,
         ro: usize,
     ) -> Result<(), String> {
-        self.say(format!("{fault}: kill {}", self.name(rw)));
+        self.log(format!("kill {}", self.name(rw)));
         // With the RW paused, the RO's next file operations belong to the election.
         self.cluster.pause(rw);
         let tracer = self.set_crash_point(ro, None, &PROMOTION_CRASH_POINTS)?;
@@ -54,7 +55,7 @@ impl Chaos {
         self.crash_and_restart(ro, tracer, TIME_LIMIT).await;
         if matches!(self.commit, CommitMode::Received(1) | CommitMode::Applied(1)) {
             // The RO may have had the only other copy of a write in its memory (F11).
-            self.say(format!("   restart {}", self.name(rw)));
+            self.log(format!("restart {}", self.name(rw)));
             self.cluster.spawn(rw);
         }
         self.expect_progress(fault, Duration::ZERO).await
@@ -63,14 +64,13 @@ impl Chaos {
     /// The node is an RO, or the previous RW, which must drop the end of its epoch.
     pub(super) async fn kill_in_attach(&mut self, fault: Fault, rw: usize, ro: usize) -> Result<(), String> {
         let node = if self.can_replace_rw() && self.rng.u32(..4) > 0 { rw } else { ro };
-        self.say(format!("{fault}: kill {}", self.name(node)));
-        self.cluster.kill(node);
+        Disruption::Kill(&[node]).inject(self);
         self.expect_progress(fault, Duration::ZERO).await?;
-        self.say(format!("   {} restarts, cut off from the others", self.name(node)));
+        self.log(format!("{} restarts, cut off from the others", self.name(node)));
         self.cluster.spawn_cut_off(node);
         self.cluster.nodes[node].serves().await?;
         let tracer = self.set_crash_point(node, None, &CRASH_POINTS)?;
-        self.say(format!("   {} is reconnected", self.name(node)));
+        self.log(format!("{} is reconnected", self.name(node)));
         self.cluster.reconnect();
         self.crash_and_restart(node, tracer, TIME_LIMIT).await;
         self.expect_progress(fault, Duration::ZERO).await
@@ -96,12 +96,12 @@ impl Chaos {
         match tracer.finish().filter(|_| was_killed) {
             Some(call) => {
                 self.report.file_operation_kills += 1;
-                self.say(format!("   {} is killed before {call}", self.name(node)));
+                self.log(format!("{} is killed before {call}", self.name(node)));
             }
-            None => self.say(format!("   kill {}, which did not reach its crash point", self.name(node))),
+            None => self.log(format!("kill {}, which did not reach its crash point", self.name(node))),
         }
-        self.pause(0..300).await;
-        self.say(format!("   restart {}", self.name(node)));
+        self.rest(0..300).await;
+        self.log(format!("restart {}", self.name(node)));
         self.cluster.spawn(node);
     }
 }

@@ -1,7 +1,12 @@
-//! The injected faults. Each starts from a healthy cluster, which is repaired afterwards.
+//! Injects one fault into a healthy cluster. The caller heals the cluster afterwards.
 
+use std::path::Path;
+use std::time::Duration;
+
+use fastrand::Rng;
 use headwater_client::Promotion;
-use headwater_harness::accidents::{Accident, Testbed};
+use headwater_harness::accidents::{Accident, Recovery, Testbed};
+use headwater_harness::internal::{Disruption, FaultTestbed, heal_until_stable, promote};
 use headwater_harness::proxy::Mode;
 
 use super::catalog::Fault;
@@ -9,8 +14,10 @@ use super::cluster::LEASE;
 use super::{Chaos, files};
 
 impl Chaos {
-    /// Does it. An error says what must not be.
+    /// Injects `fault` into the cluster whose RW is node `rw`. An error says what the cluster failed to do meanwhile, or why
+    /// the fault could not be injected.
     pub(super) async fn inflict(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
+        self.say(fault.to_string());
         let rw = if fault.is_partition() { self.replace_shm_links(rw).await? } else { rw };
         let others = self.cluster.others(rw, &mut self.rng);
         let ro = others[0];
@@ -19,8 +26,8 @@ impl Chaos {
             Fault::KillRo => self.restart(&[ro]).await,
             Fault::KillRwAndRo => self.restart(&[rw, ro]).await,
             Fault::KillAll => self.restart(&[others, vec![rw]].concat()).await,
-            Fault::PauseRw => self.stop_for_a_while(rw).await,
-            Fault::PauseRo => self.stop_for_a_while(ro).await,
+            Fault::PauseRw => self.pause_and_resume(rw).await,
+            Fault::PauseRo => self.pause_and_resume(ro).await,
             Fault::CutRw => self.cut(rw, None).await,
             Fault::CutRo => self.cut(rw, Some(ro)).await,
             Fault::Switchover => self.switch_over(ro).await,
@@ -53,8 +60,9 @@ impl Chaos {
             Fault::RwWithoutEtcd => self.rw_without_etcd(fault, rw).await?,
             Fault::EtcdDown => self.etcd_down(fault).await?,
             Fault::PartialPartition => self.partial_partition(fault, rw, &others).await?,
-            Fault::OneWayConnections => self.one_way_connections(fault, rw, &others).await?,
-            Fault::OneWayData => self.one_way_data(fault, rw, &others).await?,
+            Fault::OneWayConnections | Fault::OneWayData => {
+                self.one_way_partition(fault, rw, &others).await?
+            }
             Fault::SlowRwDisk => self.slow_disk(fault, rw, None).await?,
             Fault::SlowRoDisk => self.slow_disk(fault, ro, None).await?,
             Fault::SlowRoDiskAndDeadRw => self.slow_disk(fault, ro, Some(rw)).await?,
@@ -71,49 +79,42 @@ impl Chaos {
     }
 
     async fn accident(&mut self, fault: Fault, accident: Accident) -> Result<(), String> {
-        let rw = self.stable_rw().await?;
-        self.say(fault.to_string());
+        let rw = heal_until_stable(self, Recovery::Unattended).await?;
         let load = self.load.take().ok_or("the load has stopped")?;
         let recovered = accident.inject(self, &load, rw).await;
         self.load = Some(load);
         recovered.map_err(|why| format!("{fault}: {why}"))
     }
 
-    pub(super) fn names(&self, nodes: &[usize]) -> String {
-        nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Kills them in an order of its own, and starts them again in another.
+    /// Kills the nodes in a random order, and restarts them in another.
     async fn restart(&mut self, nodes: &[usize]) {
         let mut nodes = nodes.to_vec();
         self.rng.shuffle(&mut nodes);
-        self.say(format!("kill {}", self.names(&nodes)));
-        nodes.iter().for_each(|node| self.cluster.kill(*node));
-        self.pause(0..600).await;
+        Disruption::Kill(&nodes).inject(self);
+        self.rest(0..600).await;
         self.rng.shuffle(&mut nodes);
         for node in &nodes {
             self.cluster.spawn(*node);
-            self.pause(0..300).await;
+            self.rest(0..300).await;
         }
-        self.say(format!("   {} restarted", self.names(&nodes)));
+        self.log(format!("{} restarted", self.names(&nodes)));
     }
 
-    /// Stops it for less, or for more, than its right lasts.
-    async fn stop_for_a_while(&mut self, node: usize) {
-        self.say(format!("pause {}", self.name(node)));
-        self.cluster.pause(node);
-        let waited = self.pause_by_the_lease().await;
+    async fn pause_and_resume(&mut self, node: usize) {
+        Disruption::Pause(&[node]).inject(self);
+        let waited = self.rest_around_a_lease().await;
         self.cluster.resume(node);
-        self.say(format!("   {} resumes after {waited:?}", self.name(node)));
+        self.log(format!("{} resumes after {waited:?}", self.name(node)));
     }
 
-    async fn pause_by_the_lease(&mut self) -> std::time::Duration {
+    /// Sleeps for less than a lease or, just as often, for up to ten leases. Returns the duration.
+    async fn rest_around_a_lease(&mut self) -> Duration {
         let lease = LEASE.as_millis() as u64;
         let ms = if self.rng.bool() { lease / 20..lease } else { lease..lease * 10 };
-        self.pause(ms).await
+        self.rest(ms).await
     }
 
-    /// Disturbs the network before the RW, for all or for one.
+    /// Cuts or stalls the connections to the RW for a while: those of the RO `only`, or else all that pass its proxy.
     async fn cut(&mut self, rw: usize, only: Option<usize>) {
         let pid = only.and_then(|ro| self.cluster.pid(ro));
         let recent = self.cluster.connections(rw).saturating_sub(1 + self.rng.usize(..6));
@@ -124,17 +125,17 @@ impl Chaos {
             (Some(pid), 0) => Mode::CutOf(pid),
             (Some(pid), _) => Mode::HeldOf(pid),
         };
-        let whom = only.map_or_else(|| "all others".into(), |ro| self.name(ro));
-        let what = match mode {
+        let peers = only.map_or_else(|| "all others".into(), |ro| self.name(ro));
+        let state = match mode {
             Mode::Cut | Mode::CutOf(_) => "cut",
             Mode::HeldFromUpstream(_) => "stalled on one connection, in one direction",
             _ => "stalled",
         };
-        self.say(format!("the network between {} and {whom} is {what}", self.name(rw)));
+        self.log(format!("the network between {} and {peers} is {state}", self.name(rw)));
         self.cluster.set_network(rw, mode);
-        let waited = self.pause_by_the_lease().await;
+        let waited = self.rest_around_a_lease().await;
         self.cluster.set_network(rw, Mode::Open);
-        self.say(format!("   network restored after {waited:?}"));
+        self.log(format!("network restored after {waited:?}"));
     }
 
     async fn switch_over(&mut self, ro: usize) {
@@ -143,136 +144,117 @@ impl Chaos {
         self.promote(&promotion).await;
     }
 
-    /// The RW is lost, and as many ROs with it, or before it, as the commit mode survives.
-    async fn promotion(&mut self, rw: usize, others: &[usize]) {
-        let mut out = Vec::new();
-        let spare = usize::from(self.commit.replicas()).saturating_sub(1).min(others.len() - 1);
-        for ro in &others[..self.rng.usize(..=spare)] {
+    /// Fails some ROs and then the RW, up to as many nodes as the commit mode tolerates, and promotes another node.
+    async fn promotion(&mut self, rw: usize, ros: &[usize]) {
+        let tolerated = usize::from(self.commit.replicas()).saturating_sub(1).min(ros.len() - 1);
+        let failed_ros = &ros[..self.rng.usize(..=tolerated)];
+        for &ro in failed_ros {
             match self.rng.u32(..3) {
-                0 => {
-                    self.say(format!("pause {}", self.name(*ro)));
-                    self.cluster.pause(*ro);
-                }
+                0 => Disruption::Pause(&[ro]).inject(self),
                 1 => {
-                    if let Some(pid) = self.cluster.pid(*ro) {
-                        self.say(format!("cut {} off from {}", self.name(*ro), self.name(rw)));
+                    if let Some(pid) = self.cluster.pid(ro) {
+                        self.log(format!("cut {} off from {}", self.name(ro), self.name(rw)));
                         self.cluster.set_network(rw, Mode::CutOf(pid));
                     }
                 }
-                _ => {
-                    self.say(format!("kill {}", self.name(*ro)));
-                    self.cluster.kill(*ro);
-                }
+                _ => Disruption::Kill(&[ro]).inject(self),
             }
-            out.push(*ro);
-            self.pause(0..400).await;
+            self.rest(0..400).await;
         }
-        self.say(format!("kill {}", self.name(rw)));
-        self.cluster.kill(rw);
+        Disruption::Kill(&[rw]).inject(self);
         if self.rng.bool() {
-            out.iter().for_each(|ro| self.cluster.resume(*ro));
+            failed_ros.iter().for_each(|ro| self.cluster.resume(*ro));
         }
-        self.pause(0..300).await;
-        let early = self.rng.u32(..4) == 0;
-        if early {
-            self.say(format!("   {} restarts during the failover", self.name(rw)));
+        self.rest(0..300).await;
+        if self.rng.u32(..4) == 0 {
+            self.log(format!("{} restarts during the failover", self.name(rw)));
             self.cluster.spawn(rw);
-            self.pause(0..100).await;
+            self.rest(0..100).await;
         }
         self.promote(&Promotion::default()).await;
-        self.pause(0..500).await;
+        self.rest(0..500).await;
     }
 
-    /// The RW stands still, another is promoted, and the RW goes on.
+    /// Pauses the RW, promotes another node, and resumes the superseded RW.
     async fn forced_promotion(&mut self, rw: usize) {
-        self.say(format!("pause {}", self.name(rw)));
-        self.cluster.pause(rw);
-        self.pause(0..300).await;
-        // Where writes wait for ROs, it takes no force.
+        Disruption::Pause(&[rw]).inject(self);
+        self.rest(0..300).await;
+        // If commits wait for ROs, the promotion also succeeds without `force`.
         let promotion = Promotion { force: self.rng.bool(), ..Promotion::default() };
         self.promote(&promotion).await;
-        self.pause(0..500).await;
-        self.say(format!("   {} resumes", self.name(rw)));
+        self.rest(0..500).await;
+        self.log(format!("{} resumes", self.name(rw)));
         self.cluster.resume(rw);
-        self.pause(0..800).await;
+        self.rest(0..800).await;
     }
 
-    /// The RW does not hear that it has a successor, however often it starts.
+    /// Replaces the RW, and restarts it several times behind a partition, where it cannot learn that it is superseded.
     async fn outdated_rw(&mut self, rw: usize) -> Result<(), String> {
-        self.say(format!("kill {}", self.name(rw)));
-        self.cluster.kill(rw);
-        self.pause(0..300).await;
+        Disruption::Kill(&[rw]).inject(self);
+        self.rest(0..300).await;
         self.promote(&Promotion::default()).await;
-        self.pause(0..500).await;
+        self.rest(0..500).await;
         for _ in 0..self.rng.u32(1..=3) {
             self.cluster.kill(rw);
-            self.say(format!("   {} restarts, cut off from the others", self.name(rw)));
+            self.log(format!("{} restarts, cut off from the others", self.name(rw)));
             self.cluster.spawn_cut_off(rw);
             self.cluster.nodes[rw].serves().await?;
-            self.pause(0..500).await;
+            self.rest(0..500).await;
         }
-        self.say(format!("   {} is reconnected", self.name(rw)));
+        self.log(format!("{} is reconnected", self.name(rw)));
         Ok(())
     }
 
-    /// What the RW wrote with one RO only, which no client was told of, is on both; the others go on without it.
-    async fn minority(&mut self, rw: usize, others: &[usize]) -> Result<(), String> {
-        let (with_rw, majority) = (others[0], &others[1..]);
-        self.say(format!("pause {}", self.names(majority)));
-        for ro in majority {
-            self.cluster.pause(*ro);
-        }
-        self.pause(0..500).await;
+    /// Leaves the RW with one RO, so that both get records that are never acknowledged. Then both fail, and the other ROs
+    /// continue without those records.
+    async fn minority(&mut self, rw: usize, ros: &[usize]) -> Result<(), String> {
+        let minority = [rw, ros[0]];
+        let other_ros = &ros[1..];
+        Disruption::Pause(other_ros).inject(self);
+        self.rest(0..500).await;
         if self.rng.bool() {
-            self.say(format!("   kill and restart {}", self.name(rw)));
+            self.log(format!("kill and restart {}", self.name(rw)));
             self.cluster.kill(rw);
             self.cluster.spawn(rw);
-            // It asks those that stand still first, whether it has a successor.
+            // This takes a while, because the RW first asks the paused ROs whether it is superseded.
             self.cluster.nodes[rw].serves().await?;
-            self.pause(0..1000).await;
+            self.rest(0..1000).await;
         }
-        let way = self.rng.bool();
-        for node in [rw, with_rw] {
-            if way {
-                self.say(format!("   kill {}", self.name(node)));
-                self.cluster.kill(node);
-            } else {
-                self.say(format!("   pause {}", self.name(node)));
-                self.cluster.pause(node);
-            }
-        }
-        self.say(format!("   {} resume", self.names(majority)));
-        majority.iter().for_each(|ro| self.cluster.resume(*ro));
-        self.pause(0..300).await;
+        let failure =
+            if self.rng.bool() { Disruption::Kill(&minority) } else { Disruption::Pause(&minority) };
+        failure.inject(self);
+        self.log(format!("{} resume", self.names(other_ros)));
+        other_ros.iter().for_each(|ro| self.cluster.resume(*ro));
+        self.rest(0..300).await;
         self.promote(&Promotion::default()).await;
-        self.pause(0..800).await;
+        self.rest(0..800).await;
         Ok(())
     }
 
-    /// Has a node reign; says what came of it.
+    /// Runs a promotion or a switchover, and logs the command and its result.
     pub(super) async fn promote(&mut self, promotion: &Promotion) {
-        let what = match promotion {
+        let command = match promotion {
             Promotion { in_order: true, .. } => "switch over",
             Promotion { force: true, .. } => "promote with --force",
             _ => "promote",
         };
-        self.say(what.to_owned() + &promotion.to.as_ref().map_or(String::new(), |to| format!(" to {to}")));
-        let result = self.cluster.client().promote(promotion).await;
-        self.record(promotion, &result);
+        let target = promotion.to.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
+        self.log(format!("{command}{target}"));
+        promote(self, promotion).await;
     }
 
-    /// Kills a node, does something to its files, and starts it again.
+    /// Kills a node, applies `change` to its data directory, and restarts it. `change` returns a description.
     async fn with_files_of(
         &mut self,
         node: usize,
-        change: impl FnOnce(&std::path::Path, &mut fastrand::Rng) -> Result<String, String>,
+        change: impl FnOnce(&Path, &mut Rng) -> Result<String, String>,
     ) -> Result<(), String> {
-        self.cluster.kill(node);
+        Disruption::Kill(&[node]).inject(self);
         let dir = self.cluster.nodes[node].data_dir();
-        let what = change(&dir, &mut self.rng)
+        let description = change(&dir, &mut self.rng)
             .map_err(|error| format!("cannot modify the files of {}: {error}", self.name(node)))?;
-        self.say(format!("kill {}; {what}", self.name(node)));
-        self.pause(0..500).await;
+        self.log(description);
+        self.rest(0..500).await;
         self.cluster.spawn(node);
         Ok(())
     }
@@ -280,49 +262,42 @@ impl Chaos {
     async fn fill_disk(&mut self) -> Result<(), String> {
         let Ok((disk, node)) = self.cluster.disk() else { return Ok(()) };
         let ballast = files::ballast(disk)?;
-        self.say(format!("the disk of {} is full", self.name(node)));
-        self.pause(200..2000).await;
+        self.log(format!("the disk of {} is full", self.name(node)));
+        self.rest(200..2000).await;
         drop(ballast);
-        self.say("   disk space freed".into());
+        self.log("disk space freed".into());
         Ok(())
     }
 
-    /// One thing after the other, before the last is put right.
+    /// Starts and ends random faults in quick succession, without waiting for the cluster to recover.
     async fn storm(&mut self, rw: usize) {
-        self.say("storm of overlapping faults".into());
         for _ in 0..self.rng.usize(4..12) {
             let node = self.rng.usize(..self.cluster.nodes.len());
-            let name = self.name(node);
             match self.rng.u32(..5) {
-                0 => {
-                    self.say(format!("   kill {name}"));
-                    self.cluster.kill(node);
-                }
+                0 => Disruption::Kill(&[node]).inject(self),
                 1 if self.cluster.pid(node).is_none() => {
-                    self.say(format!("   start {name}"));
+                    self.log(format!("start {}", self.name(node)));
+                    // This records the exit if it was unexpected.
                     self.cluster.kill(node);
                     self.cluster.spawn(node);
                 }
-                1 => {
-                    self.say(format!("   pause {name}"));
-                    self.cluster.pause(node);
-                }
+                1 => Disruption::Pause(&[node]).inject(self),
                 2 => {
-                    self.say(format!("   {name} resumes"));
+                    self.log(format!("{} resumes", self.name(node)));
                     self.cluster.resume(node);
                 }
                 3 => {
-                    let modes = [(Mode::Cut, "cut"), (Mode::Held, "stalled")];
-                    let (mode, what) = modes[self.rng.usize(..2)];
-                    self.say(format!("   the network to {} is {what}", self.name(rw)));
+                    let mode = [Mode::Cut, Mode::Held][self.rng.usize(..2)];
+                    let state = if mode == Mode::Cut { "cut" } else { "stalled" };
+                    self.log(format!("the network to {} is {state}", self.name(rw)));
                     self.cluster.set_network(rw, mode);
                 }
                 _ => {
-                    self.say("   network restored".into());
+                    self.log("network restored".into());
                     self.cluster.set_network(rw, Mode::Open);
                 }
             }
-            self.pause(0..400).await;
+            self.rest(0..400).await;
         }
     }
 }

@@ -6,21 +6,22 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
+use headwater_harness::internal::{FileDamage, files_with_extension};
 use headwater_wal::{OpenError, check_log, layers};
 
-/// Bytes of a segment file before its log (`docs/internals/formats.md`).
+/// The size of a segment file's header (`docs/internals/formats.md`).
 const SEGMENT_HEADER_BYTES: u64 = 4096;
-/// Bytes that are written after the last record, at most.
+/// The most random bytes that a torn tail has.
 const GARBAGE_BYTES_MAX: usize = 400;
 
-/// Writes something that is no record after the last record of a log, as a write that was cut short would have. Says what.
+/// Writes invalid data after the last record of a log, as an interrupted write would. Returns a description.
 pub(super) fn tear_tail(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     let mut last = None;
     let checked = check_log(dir, |file, offset, info, _| {
         last = Some((file.to_owned(), offset, info.end.get() - info.start.get()));
     });
     match checked {
-        // A file that it lost before, and did not need.
+        // An earlier fault has removed a segment that the node did not need.
         Err(OpenError::Damaged(_)) => return Ok("no torn tail injected: its log has a gap".into()),
         checked => checked.map_err(|error| error.to_string())?,
     };
@@ -43,7 +44,7 @@ pub(super) fn tear_tail(dir: &Path, rng: &mut Rng) -> Result<String, String> {
     tear().map_err(|error| error.to_string())
 }
 
-/// As much of a record as lies in its first segment.
+/// The part of a record that is in its first segment.
 fn read_record(file: &Path, offset: u64, bytes: u64) -> std::io::Result<Vec<u8>> {
     let file = File::open(file)?;
     let there = file.metadata()?.len().saturating_sub(offset).min(bytes);
@@ -52,7 +53,7 @@ fn read_record(file: &Path, offset: u64, bytes: u64) -> std::io::Result<Vec<u8>>
     Ok(record)
 }
 
-/// The file and the byte in it that follow a record: records straddle segments.
+/// The segment file and the offset at which a record ends. A record can span two segments.
 fn place_after(file: &Path, offset: u64, bytes: u64) -> std::io::Result<(File, u64)> {
     let file_bytes = file.metadata()?.len();
     let end = offset + bytes;
@@ -64,44 +65,35 @@ fn place_after(file: &Path, offset: u64, bytes: u64) -> std::io::Result<(File, u
     if next.is_file() {
         return Ok((File::options().write(true).open(next)?, SEGMENT_HEADER_BYTES + end - file_bytes));
     }
-    // It ends where its segment does: there is no place after it.
+    // The record ends with the last segment, so there is no room after it.
     Ok((File::options().write(true).open(file)?, file_bytes))
 }
 
-/// Removes a segment, a checkpoint, a history file or a stub. Says which.
+/// Removes a segment, a checkpoint, a history file or a stub. Returns a description.
 pub(super) fn lose_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
-    change_one(dir, rng, |file, _| fs::remove_file(file).map(|()| "is deleted".into()))
+    damage_random_file(dir, rng, |_, _| FileDamage::Remove)
 }
 
-/// Cuts such a file short, or flips a bit in it. Says what.
+/// Truncates such a file, or flips a bit in it. Returns a description.
 pub(super) fn damage_one(dir: &Path, rng: &mut Rng) -> Result<String, String> {
-    change_one(dir, rng, |path, rng| {
-        let file = File::options().read(true).write(true).open(path)?;
-        let bytes = file.metadata()?.len();
-        let at = rng.u64(..bytes.max(1));
+    damage_random_file(dir, rng, |file_bytes, rng| {
+        let offset = rng.u64(..file_bytes.max(1));
         // A stub can be empty.
-        if rng.bool() || bytes == 0 {
-            file.set_len(at)?;
-            return Ok(format!("is truncated at byte {at}"));
+        if rng.bool() || file_bytes == 0 {
+            FileDamage::Truncate(offset)
+        } else {
+            FileDamage::FlipBit { offset, bit: rng.u8(..8) }
         }
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, at)?;
-        file.write_all_at(&[byte[0] ^ 1 << rng.u32(..8)], at)?;
-        Ok(format!("has a flipped bit in byte {at}"))
     })
 }
 
-fn change_one(
+/// `choose_damage` receives the length of the file.
+fn damage_random_file(
     dir: &Path,
     rng: &mut Rng,
-    change: impl FnOnce(&Path, &mut Rng) -> std::io::Result<String>,
+    choose_damage: impl FnOnce(u64, &mut Rng) -> FileDamage,
 ) -> Result<String, String> {
-    let listed = fs::read_dir(dir).map_err(|error| error.to_string())?;
-    let is_of_the_log = |path: &PathBuf| {
-        path.extension().is_some_and(|extension| extension == "wal" || extension == "checkpoint")
-    };
-    let mut files: Vec<_> = listed.flatten().map(|entry| entry.path()).filter(is_of_the_log).collect();
-    files.sort();
+    let mut files = files_with_extension(dir, &["wal", "checkpoint"]).map_err(|error| error.to_string())?;
     let history = dir.join(layers::DIRECTORY);
     let names = layers::list(&history).map_err(|error| error.to_string())?;
     if rng.u8(..3) == 0 && !names.is_empty() {
@@ -110,9 +102,11 @@ fn change_one(
         files = paths.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     }
     let Some(file) = rng.choice(&files) else { return Ok("it has no segment or checkpoint file".into()) };
-    let what = change(file, rng).map_err(|error| error.to_string())?;
+    let file_bytes = file.metadata().map_err(|error| error.to_string())?.len();
+    let damage = choose_damage(file_bytes, rng);
+    damage.apply(file).map_err(|error| error.to_string())?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    Ok(format!("its file {name}, one of {}, {what}", files.len()))
+    Ok(format!("its file {name}, one of {}, {damage}", files.len()))
 }
 
 /// Fills a disk until the returned file is closed.
@@ -144,14 +138,14 @@ fn quarantined(dir: &Path, prefix: &str) -> impl Iterator<Item = PathBuf> {
         .map(|entry| entry.path())
 }
 
-/// How often a node has set its files aside, and why.
-pub(super) struct SetAside {
+/// How often a node has quarantined its files, by cause.
+pub(super) struct Quarantines {
     pub(super) damaged: u64,
     pub(super) diverged: u64,
 }
 
-/// Counts the folders.
-pub(super) fn quarantine(dir: &Path) -> SetAside {
+/// Counts the quarantine directories in a data directory.
+pub(super) fn quarantine(dir: &Path) -> Quarantines {
     let count = |prefix| quarantined(dir, prefix).count() as u64;
-    SetAside { damaged: count("damaged-"), diverged: count("diverged-") }
+    Quarantines { damaged: count("damaged-"), diverged: count("diverged-") }
 }

@@ -3,16 +3,19 @@
 //! [`Chaos::obstacle`] admits a fault only if it leaves a promotion quorum that reaches etcd, and k + 1 members that
 //! can commit.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use headwater_client::Promotion;
 use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::health;
-use headwater_harness::proxy::{Block, Mode};
+use headwater_harness::internal::{
+    Disruption, Explanation, FaultTestbed, Link, LivenessCheck, heal, make_rw,
+};
+use headwater_harness::load::Progress;
 use headwater_protocol::status::{NodeStatus, Role};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::catalog::Fault;
 use super::cluster::ETCD_TTL;
@@ -30,38 +33,28 @@ const HANG: Duration = Duration::from_secs(1800);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Chaos {
-    /// Waits for `at_least`, and then until new writes and strong reads have succeeded. Repairs nothing.
-    pub(super) async fn expect_progress(&mut self, fault: Fault, at_least: Duration) -> Result<(), String> {
+    /// Waits for `hold`, and then until new writes and strong reads have succeeded. Repairs nothing.
+    pub(super) async fn expect_progress(&mut self, fault: Fault, hold: Duration) -> Result<(), String> {
         let progress = self.load.as_ref().ok_or("the load has stopped")?.progress().clone();
-        let began = Instant::now();
-        let (mut committed, mut committed_at) = (progress.committed(), began);
-        let (mut writes_wanted, mut reads_wanted, mut longest) = (None, None, Duration::ZERO);
-        let missing = loop {
-            longest = longest.max(committed_at.elapsed());
-            if committed != progress.committed() {
-                (committed, committed_at) = (progress.committed(), Instant::now());
-            }
-            let writes_work =
-                began.elapsed() >= at_least && committed >= *writes_wanted.get_or_insert(committed + WRITES);
-            let reads = progress.strong_reads();
-            if writes_work && reads >= *reads_wanted.get_or_insert(reads + STRONG_READS) {
-                break None;
-            }
-            if began.elapsed() > at_least + PATIENCE {
-                break Some(if writes_work { "strong reads" } else { "writes" });
-            }
-            sleep(POLL_INTERVAL).await;
-        };
-        if let Some(missing) = missing {
+        let check = LivenessCheck::begin(hold);
+        // Chaos injects no fault that justifies a wait, and writes and reads share one time limit.
+        let explain = async |_: &Chaos| Explanation::<Infallible>::None;
+        let run = check.run(self, &progress, STRONG_READS, observe_writers(&progress, &check), explain);
+        let result = timeout(hold + PATIENCE, run).await.unwrap_or_else(|_| {
+            let missing =
+                if check.writes_have_resumed() { "strong reads or further writes" } else { "writes" };
+            Err(format!("{missing} did not resume within {PATIENCE:?}"))
+        });
+        if let Err(why) = result {
             let nodes = self.describe_nodes().await;
-            let why = format!("{fault}: {missing} did not resume within {PATIENCE:?} while the fault lasted");
-            self.say(format!("   {why}"));
+            let why = format!("{fault}: {why} while the fault lasted");
+            self.log(why.clone());
             return Err(format!("{why} ({nodes})"));
         }
-        let ms = longest.as_millis() as u64;
+        let ms = check.longest_outage().as_millis() as u64;
         let max = self.report.writes_resumed_ms_max.entry(fault).or_default();
         *max = ms.max(*max);
-        self.say(format!("   writes and strong reads work; writes paused for {ms} ms"));
+        self.log(format!("writes and strong reads work; writes paused for {ms} ms"));
         Ok(())
     }
 
@@ -81,27 +74,24 @@ impl Chaos {
     }
 
     pub(super) async fn dead_rw(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
-        self.say(format!("{fault}: kill {}, and leave it down", self.name(rw)));
-        self.cluster.kill(rw);
+        Disruption::Kill(&[rw]).inject(self);
         self.expect_progress(fault, Duration::ZERO).await
     }
 
     pub(super) async fn frozen_rw(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
-        self.say(format!("{fault}: pause {}", self.name(rw)));
-        self.cluster.pause(rw);
+        Disruption::Pause(&[rw]).inject(self);
         self.expect_progress(fault, Duration::ZERO).await
     }
 
     pub(super) async fn rw_without_etcd(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
-        let (mode, what) = if self.rng.bool() { (Mode::Cut, "cut") } else { (Mode::Held, "stalled") };
-        self.say(format!("{fault}: the network between {} and etcd is {what}", self.name(rw)));
-        self.cluster.set_etcd_network(rw, mode);
+        let link = self.refused_or_stalled();
+        Disruption::CutFromEtcd { node: rw, link }.inject(self);
         self.expect_progress(fault, LEASES_EXPIRED).await
     }
 
     pub(super) async fn etcd_down(&mut self, fault: Fault) -> Result<(), String> {
         let kills = self.rng.bool();
-        self.say(format!("{fault}: {} etcd", if kills { "kill" } else { "pause" }));
+        self.log(format!("{} etcd", if kills { "kill" } else { "pause" }));
         let etcd = self.cluster.etcd()?;
         if kills {
             etcd.kill()
@@ -123,93 +113,55 @@ impl Chaos {
         while let Some(ro) =
             (0..self.cluster.nodes.len()).find(|node| *node != rw && self.cluster.uses_shm(*node))
         {
-            self.say(format!("restart {} with a tcp link", self.name(ro)));
+            self.log(format!("restart {} with a tcp link", self.name(ro)));
             self.cluster.restart_with_tcp(ro);
-            rw = self.heal(Recovery::Unattended).await?;
+            rw = heal(self, Recovery::Unattended).await?;
         }
         Ok(rw)
     }
 
-    /// Separates `node` from `others` in both directions.
+    /// Separates `node` from `peers` in both directions.
     pub(super) async fn partition(
         &mut self,
         fault: Fault,
         node: usize,
-        others: &[usize],
+        peers: &[usize],
     ) -> Result<(), String> {
-        let (block, what) = self.cut_or_stall();
-        self.say(format!(
-            "{fault}: the network between {} and {} is {what}",
-            self.name(node),
-            self.names(others)
-        ));
-        for other in others {
-            self.cluster.block(node, *other, block);
-            self.cluster.block(*other, node, block);
-        }
+        let link = self.refused_or_stalled();
+        Disruption::Partition { node, peers, link }.inject(self);
         self.expect_progress(fault, LEASES_EXPIRED).await
     }
 
-    /// One RO still reaches every node.
+    /// Breaks one or two links, so that one RO still reaches every node.
     pub(super) async fn partial_partition(
         &mut self,
         fault: Fault,
         rw: usize,
         ros: &[usize],
     ) -> Result<(), String> {
-        let tolerates_two = self.commit.replicas() <= 1 || self.can_replace_rw();
         match self.rng.u32(..4) {
             0 => self.partition(fault, ros[0], &ros[1..2]).await,
-            1 | 2 if tolerates_two => self.partition(fault, rw, &ros[..2]).await,
+            1 | 2 if self.tolerates_two_broken_links() => self.partition(fault, rw, &ros[..2]).await,
             _ => self.partition(fault, rw, &ros[..1]).await,
         }
     }
 
-    pub(super) async fn one_way_connections(
+    /// Breaks one direction of the links between the RW and one or all ROs.
+    pub(super) async fn one_way_partition(
         &mut self,
         fault: Fault,
         rw: usize,
         ros: &[usize],
     ) -> Result<(), String> {
-        let (senders, receivers) = self.one_way_sides(rw, ros);
-        let (block, what) = self.cut_or_stall();
-        let (from, to) = (self.names(&senders), self.names(&receivers));
-        self.say(format!("{fault}: connections from {from} to {to} are {what}"));
-        for sender in &senders {
-            receivers.iter().for_each(|receiver| self.cluster.block(*sender, *receiver, block));
-        }
+        let peers = if self.can_replace_rw() && self.rng.u32(..4) > 0 { ros } else { &ros[..1] };
+        let is_inbound = !self.rng.bool();
+        let link = if fault == Fault::OneWayData { Link::DropsPackets } else { self.refused_or_stalled() };
+        Disruption::OneWayPartition { node: rw, peers, is_inbound, link }.inject(self);
         self.expect_progress(fault, LEASES_EXPIRED).await
     }
 
-    pub(super) async fn one_way_data(
-        &mut self,
-        fault: Fault,
-        rw: usize,
-        ros: &[usize],
-    ) -> Result<(), String> {
-        let (senders, receivers) = self.one_way_sides(rw, ros);
-        self.say(format!(
-            "{fault}: data from {} to {} is stalled",
-            self.names(&senders),
-            self.names(&receivers)
-        ));
-        for sender in &senders {
-            for receiver in &receivers {
-                self.cluster.block(*sender, *receiver, Block::HeldToUpstream);
-                self.cluster.block(*receiver, *sender, Block::HeldFromUpstream);
-            }
-        }
-        self.expect_progress(fault, LEASES_EXPIRED).await
-    }
-
-    /// The RW and one or all ROs, in either order.
-    fn one_way_sides(&mut self, rw: usize, ros: &[usize]) -> (Vec<usize>, Vec<usize>) {
-        let ros = if self.can_replace_rw() && self.rng.u32(..4) > 0 { ros } else { &ros[..1] };
-        if self.rng.bool() { (vec![rw], ros.into()) } else { (ros.into(), vec![rw]) }
-    }
-
-    fn cut_or_stall(&mut self) -> (Block, &'static str) {
-        if self.rng.bool() { (Block::Cut, "cut") } else { (Block::Held, "stalled") }
+    fn refused_or_stalled(&mut self) -> Link {
+        if self.rng.bool() { Link::RefusesConnections } else { Link::DropsConnections }
     }
 
     /// Delays each flush of `node`, and then kills `dead_rw` if there is one.
@@ -221,11 +173,11 @@ impl Chaos {
     ) -> Result<(), String> {
         // Every commit waits for the RW's flushes, and must fit into a client's deadline.
         let ms = self.rng.u64(if fault == Fault::SlowRwDisk { 100..500 } else { 400..1600 });
-        self.say(format!("{fault}: each flush of {} takes {ms} ms", self.name(node)));
+        self.log(format!("each flush of {} takes {ms} ms", self.name(node)));
         let mut tracer =
             self.cluster.trace(node, None, FLUSHES, Injection::Delay(Duration::from_millis(ms)))?;
         if let Some(rw) = dead_rw {
-            self.pause(0..3000).await;
+            self.rest(0..3000).await;
             self.dead_rw(fault, rw).await?;
         } else {
             self.expect_progress(fault, LEASES_EXPIRED).await?;
@@ -234,7 +186,7 @@ impl Chaos {
     }
 
     pub(super) async fn hung_disk(&mut self, fault: Fault, node: usize) -> Result<(), String> {
-        self.say(format!("{fault}: the disk of {} hangs", self.name(node)));
+        self.log(format!("the disk of {} hangs", self.name(node)));
         let mut tracer = self.cluster.trace(node, None, WRITES_AND_FLUSHES, Injection::Delay(HANG))?;
         self.expect_progress(fault, LEASES_EXPIRED).await?;
         tracer.check_attached()
@@ -242,8 +194,8 @@ impl Chaos {
 
     pub(super) async fn full_rw_disk(&mut self, fault: Fault, rw: usize) -> Result<(), String> {
         let (_, node) = self.cluster.disk()?;
-        self.make_rw(node, rw).await?;
-        let _ballast = self.keep_disk_full(fault)?;
+        make_rw(self, node, rw).await?;
+        let _ballast = self.keep_disk_full()?;
         self.expect_progress_despite_full_disk(fault, node).await
     }
 
@@ -255,15 +207,13 @@ impl Chaos {
     ) -> Result<(), String> {
         let (_, node) = self.cluster.disk()?;
         let next_rw = if rw == node { ro } else { rw };
-        self.make_rw(next_rw, rw).await?;
-        let _ballast = self.keep_disk_full(fault)?;
+        make_rw(self, next_rw, rw).await?;
+        let _ballast = self.keep_disk_full()?;
         // Otherwise the RO has not noticed yet, and may win the election.
         if self.rng.bool() {
             self.until_full(node, |status| status.disk_full).await?;
         }
-        self.say(format!("   kill {}, and leave it down", self.name(next_rw)));
-        self.cluster.kill(next_rw);
-        self.expect_progress(fault, Duration::ZERO).await?;
+        self.dead_rw(fault, next_rw).await?;
         self.expect_progress_despite_full_disk(fault, node).await
     }
 
@@ -275,24 +225,11 @@ impl Chaos {
         self.expect_progress(fault, LEASES_EXPIRED).await
     }
 
-    async fn make_rw(&mut self, node: usize, mut rw: usize) -> Result<(), String> {
-        let began = Instant::now();
-        while rw != node {
-            if began.elapsed() > PATIENCE {
-                return Err(format!("no switchover to {} succeeded in {PATIENCE:?}", self.name(node)));
-            }
-            self.promote(&Promotion { to: Some(self.name(node)), in_order: true, ..Promotion::default() })
-                .await;
-            rw = self.heal(Recovery::Unattended).await?;
-        }
-        Ok(())
-    }
-
     /// Fills the small disk, and any space that its node frees, until the result is dropped.
-    fn keep_disk_full(&mut self, fault: Fault) -> Result<JoinSet<()>, String> {
+    fn keep_disk_full(&mut self) -> Result<JoinSet<()>, String> {
         let (disk, node) = self.cluster.disk()?;
         let ballast = files::ballast(disk)?;
-        self.say(format!("{fault}: the disk of {} is full", self.name(node)));
+        self.log(format!("the disk of {} is full", self.name(node)));
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {
@@ -305,7 +242,8 @@ impl Chaos {
 
     /// Waits until the status of `node` shows the effect of its full disk.
     async fn until_full(&self, node: usize, shows_it: impl Fn(&NodeStatus) -> bool) -> Result<(), String> {
-        let (began, limit) = (Instant::now(), PATIENCE + self.time_to_write_a_checkpoint());
+        let began = Instant::now();
+        let limit = PATIENCE + self.time_to_write_a_checkpoint();
         while !health::status(&self.cluster.nodes[node]).await.is_ok_and(|status| shows_it(&status)) {
             if began.elapsed() > limit {
                 return Err(format!("{} did not run out of disk space within {limit:?}", self.name(node)));
@@ -313,5 +251,24 @@ impl Chaos {
             sleep(health::poll_interval(began.elapsed())).await;
         }
         Ok(())
+    }
+}
+
+/// Records the load's acknowledged writes in `check`. Only their number is known, so writes count as sent after the hold
+/// once there have been [`WRITES`] since its end.
+async fn observe_writers(progress: &Progress, check: &LivenessCheck) -> Infallible {
+    let mut recorded = progress.committed();
+    let mut wanted = None;
+    loop {
+        let hold_has_ended = Instant::now() >= check.hold_ends();
+        let committed = progress.committed();
+        if hold_has_ended {
+            wanted.get_or_insert(committed + WRITES);
+        }
+        if committed > recorded {
+            check.record_write(wanted.is_some_and(|wanted| committed >= wanted));
+            recorded = committed;
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }

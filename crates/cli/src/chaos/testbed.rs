@@ -1,12 +1,15 @@
-//! Lets the shared operator accidents run on real processes.
+//! Lets the shared operator accidents and the fault engine run on real processes.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use headwater_client::{Client, Promoted, Promotion, PromotionError};
 use headwater_harness::accidents::{Disk, Recovery, Testbed};
 use headwater_harness::cluster::Node;
+use headwater_harness::health::Unhealthy;
+use headwater_harness::internal::{FaultTestbed, Link, heal};
+use headwater_harness::proxy::Mode;
 use headwater_protocol::CommitMode;
 
 use super::{Chaos, cluster};
@@ -91,6 +94,50 @@ impl Testbed for Chaos {
     }
 
     async fn recover(&mut self, recovery: Recovery) -> Result<usize, String> {
-        self.heal(recovery).await
+        heal(self, recovery).await
+    }
+}
+
+impl FaultTestbed for Chaos {
+    fn has_etcd(&self) -> bool {
+        self.report.etcd
+    }
+
+    fn break_link(&mut self, from: usize, to: usize, link: Link) {
+        self.cluster.block(from, to, link.outgoing_block());
+        if let Some(block) = link.incoming_block() {
+            self.cluster.block(to, from, block);
+        }
+    }
+
+    fn break_etcd_link(&mut self, node: usize, link: Link) {
+        let mode = if link == Link::RefusesConnections { Mode::Cut } else { Mode::Held };
+        self.cluster.set_etcd_network(node, mode);
+    }
+
+    fn repair(&mut self) {
+        self.cluster.restore();
+        self.report_unexpected_exits();
+    }
+
+    /// No fault of chaos allows a node to exit, so it has no supervisor.
+    fn supervised_nodes(&self) -> Vec<usize> {
+        Vec::new()
+    }
+
+    fn supervise(&mut self, _node: usize) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn promote_as_operator(&mut self) {
+        self.promote(&Promotion::default()).await;
+    }
+
+    async fn record_recovery(&mut self, rw: usize, began: Instant, last_problem: Option<Unhealthy>) {
+        let ms = began.elapsed().as_millis();
+        let problem = last_problem.map(|why| format!(" (last problem: {why})")).unwrap_or_default();
+        self.log(format!("recovered after {ms} ms{problem}: {} is the RW", self.name(rw)));
+        self.healed_at = Instant::now();
+        self.count_elections(rw).await;
     }
 }

@@ -4,13 +4,11 @@ use std::time::{Duration, Instant};
 
 use headwater_archive::Archive;
 use headwater_archive::internal::Request;
-use headwater_client::ClientError;
-use headwater_harness::cluster::Node;
 use headwater_harness::health::status;
-use headwater_harness::load::atomic::audit;
+use headwater_harness::internal::{audited_contents, contents};
 use headwater_harness::offload::archive_read_bytes;
-use headwater_harness::snapshot::{Snapshot, snapshot};
-use headwater_protocol::{CommitMode, Consistency, Error};
+use headwater_harness::snapshot::Snapshot;
+use headwater_protocol::CommitMode;
 
 use super::cluster::Cluster;
 use super::{Chaos, PATIENCE};
@@ -43,11 +41,8 @@ impl Chaos {
         }
         let expected = contents(&self.cluster.nodes[rw]).await?;
         let mut differing = Vec::new();
-        for node in &self.cluster.nodes {
-            audit(node)
-                .await
-                .map_err(|error| format!("cannot list the shards of {}: {error}", node.name()))?;
-            if contents(node).await? != expected {
+        for (node, held) in self.cluster.nodes.iter().zip(audited_contents(&self.cluster.nodes).await?) {
+            if held != expected {
                 differing.push(node.name());
             }
         }
@@ -62,9 +57,9 @@ impl Chaos {
         Ok(expected)
     }
 
-    /// Reports the acknowledged writes that `holds` lacks.
-    pub(super) fn find_lost_writes(&mut self, holds: &Snapshot) {
-        let lost = self.history.lost_writes(holds);
+    /// Reports the acknowledged writes that the RW's final contents lack.
+    pub(super) fn find_lost_writes(&mut self, contents: &Snapshot) {
+        let lost = self.history.lost_writes(contents);
         self.report.lost_writes = lost.len() as u64;
         self.say(format!("{} acknowledged writes are lost", lost.len()));
         self.report.violations(lost.into_iter().map(|lost| format!("lost: {lost}")));
@@ -96,19 +91,4 @@ async fn restored(cluster: &Cluster, rw: usize) -> Result<Snapshot, String> {
     node.spawn();
     node.serves().await?;
     contents(&node).await
-}
-
-/// A node's contents. On a busy machine, the RW may briefly lose its quorum lease and reject reads.
-async fn contents(node: &Node) -> Result<Snapshot, String> {
-    let gives = |error| format!("cannot read the contents of {}: {error}", node.name());
-    let connection = node.open(PATIENCE).await.map_err(gives)?;
-    let began = Instant::now();
-    loop {
-        match snapshot(&connection, Consistency::Strong, PATIENCE).await {
-            Err(ClientError::Refused(Error::ReplicaBehind { .. })) if began.elapsed() < PATIENCE => {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            result => return result.map_err(gives),
-        }
-    }
 }

@@ -26,29 +26,39 @@ enum Stage {
     Candidate,
 }
 
-impl<T: Testbed> Run<'_, T> {
-    /// Runs a promotion command, and returns whether it succeeded.
-    pub(super) async fn promote(&mut self, promotion: &Promotion) -> bool {
-        let result = self.bed.client().promote(promotion).await;
-        self.bed.record(promotion, &result);
-        result.is_ok()
-    }
+/// Runs and records a promotion command, and returns whether it succeeded.
+pub async fn promote(bed: &mut impl Testbed, promotion: &Promotion) -> bool {
+    let result = bed.client().promote(promotion).await;
+    bed.record(promotion, &result);
+    result.is_ok()
+}
 
-    fn switchover(&self, to: usize) -> Promotion {
-        Promotion { to: Some(self.bed.name(to)), in_order: true, ..Promotion::default() }
-    }
-
-    /// Switches over, unless `node` is the RW. A switchover that fails must roll back unattended.
-    pub(super) async fn make_rw(&mut self, node: usize) -> Result<(), String> {
-        let began = Instant::now();
-        while self.rw != node {
-            if began.elapsed() > PATIENCE {
-                return Err(format!("no switchover to {} succeeded in {PATIENCE:?}", self.bed.name(node)));
-            }
-            self.log("switch over to", node);
-            self.promote(&self.switchover(node)).await;
-            self.recover(Recovery::Unattended).await?;
+/// Switches over from `rw` to `node`, unless they are the same. A switchover that fails must roll back unattended.
+pub async fn make_rw(bed: &mut impl Testbed, node: usize, mut rw: usize) -> Result<(), String> {
+    let began = Instant::now();
+    while rw != node {
+        if began.elapsed() > PATIENCE {
+            return Err(format!("no switchover to {} succeeded in {PATIENCE:?}", bed.name(node)));
         }
+        bed.log(format!("switch over to {}", bed.name(node)));
+        promote(bed, &switchover(bed, node)).await;
+        rw = bed.recover(Recovery::Unattended).await?;
+    }
+    Ok(())
+}
+
+fn switchover(bed: &impl Testbed, to: usize) -> Promotion {
+    Promotion { to: Some(bed.name(to)), in_order: true, ..Promotion::default() }
+}
+
+impl<T: Testbed> Run<'_, T> {
+    pub(super) async fn promote(&mut self, promotion: &Promotion) -> bool {
+        promote(self.bed, promotion).await
+    }
+
+    pub(super) async fn make_rw(&mut self, node: usize) -> Result<(), String> {
+        make_rw(self.bed, node, self.rw).await?;
+        self.rw = node;
         Ok(())
     }
 
@@ -102,7 +112,7 @@ impl<T: Testbed> Run<'_, T> {
             _ => {
                 sleep(self.up_to(3)).await;
                 self.log("repeat the switchover to", target);
-                self.promote(&self.switchover(target)).await;
+                self.promote(&switchover(self.bed, target)).await;
             }
         }
         self.recover(Recovery::Unattended).await
@@ -111,7 +121,8 @@ impl<T: Testbed> Run<'_, T> {
     /// Single-steps a switchover and drops it at `stage`. Returns false if it ended before that.
     async fn abandon_switchover(&mut self, target: usize, stage: Stage) -> bool {
         self.log("start a switchover to", target);
-        let (client, promotion) = (self.bed.client(), self.switchover(target));
+        let client = self.bed.client();
+        let promotion = switchover(self.bed, target);
         let mut command = pin!(client.promote(&promotion));
         while !self.has_reached(stage, target).await {
             if let Some(result) = command.as_mut().now_or_never() {

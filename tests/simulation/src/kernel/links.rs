@@ -2,16 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// How the link from one host to another is broken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Link {
-    /// Every packet is lost. Data in the other direction still arrives, but is not acknowledged.
-    DropsPackets,
-    /// A firewall drops the connections that the first host opens. Those of the second host work.
-    DropsConnections,
-    /// The same, but the firewall responds with a reset, as if nothing listened.
-    RefusesConnections,
-}
+use headwater_harness::internal::Link;
 
 /// The broken links.
 #[derive(Clone, Default)]
@@ -26,7 +17,8 @@ impl Links {
         !self.0.contains_key(&(a, b)) && !self.0.contains_key(&(b, a))
     }
 
-    /// Whether packets pass from the client and from the server of a connection.
+    /// Whether packets pass from the client and from the server of a connection. If only one direction passes, its data
+    /// arrives but is not acknowledged.
     pub(crate) fn passes(&self, client: usize, server: usize) -> [bool; 2] {
         let (forward, back) = (self.0.get(&(client, server)), self.0.get(&(server, client)));
         [

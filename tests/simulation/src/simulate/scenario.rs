@@ -20,6 +20,7 @@ mod retention;
 mod settings;
 mod shared_storage;
 mod site;
+mod testbed;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -29,11 +30,11 @@ use fastrand::Rng;
 use headwater_client::Promotion;
 use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::cluster::{LeaseReadTally, Node, eventually};
-use headwater_harness::health::{self, Unhealthy};
+use headwater_harness::health;
 use headwater_harness::history::History;
+use headwater_harness::internal::{FaultTestbed, audited_contents, contents, heal, heal_until_stable};
 use headwater_harness::load::Load;
-use headwater_harness::load::atomic::audit;
-use headwater_harness::snapshot::{Snapshot, snapshot};
+use headwater_harness::snapshot::Snapshot;
 use headwater_protocol::Consistency;
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_server::{Program, run_with};
@@ -48,7 +49,7 @@ use self::site::Site;
 use super::features::{Feature, Features};
 use super::outcome::Outcome;
 use super::{Plan, etcd};
-use crate::kernel::{self, Faults, ProcessState};
+use crate::kernel::{self, Faults};
 
 /// The number of nodes. Each has its own host, and the clients share another.
 const NODES: usize = 3;
@@ -60,7 +61,7 @@ const CLIENTS: usize = 0;
 const APPLICATION: usize = 1;
 /// The number of shards that the clients write.
 const SHARDS: usize = 3;
-/// The timeout for a cluster without faults to become healthy, and for reading a node's contents.
+/// The timeout of requests to a cluster without faults.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The duration of the epoch lease.
 const LEASE: Duration = Duration::from_millis(100);
@@ -239,7 +240,7 @@ impl Cluster {
         if (is_upgraded || !self.has(Feature::FormatUpgrade)) && has_commits && counts.feed_changes == 0 {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
-        self.heal_until_stable(Recovery::PATIENT).await?;
+        heal_until_stable(self, Recovery::PATIENT).await?;
         if let Some(workload) = reuse {
             self.outcome.reused_names = workload.finish().await?;
         }
@@ -306,11 +307,6 @@ impl Cluster {
         *self.outcome.faults.entry(name.into()).or_default() += 1;
     }
 
-    async fn rest(&mut self, ms: std::ops::Range<u64>) {
-        let ms = self.chance.u64(ms);
-        tokio::time::sleep(Duration::from_millis(ms)).await;
-    }
-
     fn spawn(&mut self, node: usize) {
         // Node 0 bootstrapped the cluster. It always restarts as `rw-node`, whatever its current role.
         let program = if node == 0 { Program::Rw } else { Program::Ro };
@@ -333,23 +329,6 @@ impl Cluster {
         let incarnation = self.etcd.map_or(0, |etcd| etcd as i64);
         let address = self.site.etcd_address();
         self.etcd = Some(kernel::start(self.site.etcd_host, move || etcd::serve(address, incarnation)));
-    }
-
-    fn start_ended(&mut self) -> Result<(), String> {
-        (0..self.nodes.len()).try_for_each(|node| self.restart_if_ended(node))
-    }
-
-    /// Fails if the node had no reason to end.
-    fn restart_if_ended(&mut self, node: usize) -> Result<(), String> {
-        match kernel::state(self.processes[node]) {
-            ProcessState::Running | ProcessState::Paused => {}
-            ProcessState::Ended(Some(code)) if !self.may_end[node] => {
-                let why = self.errors[node].get().map_or("no error was reported", |why| why);
-                return Err(format!("node {node} exited unexpectedly with code {code}: {why}"));
-            }
-            ProcessState::Ended(_) => self.spawn(node),
-        }
-        Ok(())
     }
 
     /// Starts a promotion in the background. `in_order` requests a switchover.
@@ -388,69 +367,17 @@ impl Cluster {
 
     /// Ends all faults, and waits until the cluster is healthy. Returns the RW.
     async fn heal(&mut self) -> Result<usize, String> {
-        self.heal_with(Recovery::PATIENT).await
-    }
-
-    /// F17: without etcd, a restarted RW can promote another node, and then take its role back from the healthy cluster.
-    /// An accident needs the RW to stay, and the final checks use single connections, which that switchover would close.
-    async fn heal_until_stable(&mut self, recovery: Recovery) -> Result<usize, String> {
-        /// Twice the interval at which that node checks whether it has caught up.
-        const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
-        let rw = self.heal_with(recovery).await?;
-        let was_not_promoted = |status: NodeStatus| status.role == Role::Rw && !status.epoch.begins_term();
-        if self.etcd.is_some() || self.status(rw).await.is_some_and(was_not_promoted) {
-            return Ok(rw);
-        }
-        tokio::time::sleep(SWITCH_BACK_MAX).await;
-        self.heal_with(recovery).await
-    }
-
-    async fn heal_with(&mut self, recovery: Recovery) -> Result<usize, String> {
-        self.repair();
-        let recovery = if self.etcd.is_some() { Recovery::Unattended } else { recovery };
-        let began = Instant::now();
-        let mut asked = began;
-        loop {
-            // A node may still exit now, because of an earlier disk fault.
-            self.start_ended()?;
-            match health::check(&self.nodes).await {
-                Ok(rw) => {
-                    info!("cluster recovered");
-                    self.may_end = [false; NODES_MAX];
-                    self.evidence = Default::default();
-                    while let Some(promoted) = self.promotions.try_join_next() {
-                        self.count_promotion(promoted);
-                    }
-                    return Ok(rw);
-                }
-                Err(why) if began.elapsed() > PATIENCE => {
-                    return Err(format!("the cluster did not recover within {PATIENCE:?}: {why}"));
-                }
-                Err(Unhealthy::NoRw(why)) if recovery.is_due(asked.elapsed()) => {
-                    info!(%why, "the operator promotes a node");
-                    self.promote(false);
-                    self.end_promotions().await;
-                    asked = Instant::now();
-                }
-                Err(_) => tokio::time::sleep(health::poll_interval(began.elapsed())).await,
-            }
-        }
+        heal(self, Recovery::PATIENT).await
     }
 
     /// All shards of a node, by strong reads.
     async fn contents(&self, node: usize) -> Result<Snapshot, String> {
-        let node = &self.nodes[node];
-        let read = async { snapshot(&node.open(PATIENCE).await?, Consistency::Strong, PATIENCE).await };
-        read.await.map_err(|error| format!("cannot read the contents of {}: {error}", node.address()))
+        contents(&self.nodes[node]).await
     }
 
     /// Checks that every node has all the data, and returns it. The writers must have stopped.
     async fn verify(&mut self, history: &Arc<History>) -> Result<Snapshot, String> {
-        let mut all: Vec<Snapshot> = Vec::new();
-        for (index, node) in self.nodes.iter().enumerate() {
-            audit(node).await.map_err(|error| format!("cannot audit {}: {error}", node.address()))?;
-            all.push(self.contents(index).await?);
-        }
+        let mut all = audited_contents(&self.nodes).await?;
         for (node, held) in all.iter().enumerate() {
             if *held != all[0] {
                 self.outcome.wrong.push(format!("the contents of node {node} differ from those of node 0"));

@@ -1,17 +1,16 @@
 //! Writes entries that can be found in a node's files, and damages them.
 
-use std::fs::{self, File};
+use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use headwater_harness::internal::{FileDamage, files_with_extension};
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::internal::{shard, until_new_rw};
 
-const BLOCK_BYTES: u64 = 4096;
-
+/// A kind of [`FileDamage`], whose place is chosen later.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Damage {
     FlipBit,
@@ -39,11 +38,7 @@ pub(super) async fn write(rw: &Node, seqnos: Range<u64>, bytes: usize) {
 }
 
 pub(super) fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> =
-        paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
-    paths.sort();
-    paths
+    files_with_extension(&node.data_dir(), &[extension]).unwrap()
 }
 
 impl Damage {
@@ -58,17 +53,15 @@ impl Damage {
         self.at(path, at);
     }
 
-    pub(super) fn at(self, path: PathBuf, at: u64) {
-        let file = File::options().read(true).write(true).open(&path).unwrap();
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, at).unwrap();
-        match self {
-            Damage::FlipBit => file.write_all_at(&[byte[0] ^ 1], at),
-            Damage::ZeroBlock => file.write_all_at(&[0; BLOCK_BYTES as usize], at - at % BLOCK_BYTES),
-            Damage::TruncateSegment => file.set_len(at),
-            Damage::RemoveSegment => fs::remove_file(path),
-        }
-        .unwrap();
+    pub(super) fn at(self, path: PathBuf, offset: u64) {
+        assert!(offset < path.metadata().unwrap().len(), "{} has no byte {offset}", path.display());
+        let damage = match self {
+            Damage::FlipBit => FileDamage::FlipBit { offset, bit: 0 },
+            Damage::ZeroBlock => FileDamage::ZeroBlock(offset),
+            Damage::TruncateSegment => FileDamage::Truncate(offset),
+            Damage::RemoveSegment => FileDamage::Remove,
+        };
+        damage.apply(&path).unwrap();
     }
 }
 

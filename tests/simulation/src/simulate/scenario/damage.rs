@@ -1,6 +1,5 @@
 //! Seeds that damage files of up to *k* nodes, and objects of the archive, between turns (F17, F18, H7).
 
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -10,6 +9,7 @@ use headwater_client::Connection;
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::copy_all;
+use headwater_harness::internal::{BLOCK_BYTES, FaultTestbed, FileDamage};
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::snapshot;
 use headwater_protocol::{CommitMode, Consistency};
@@ -22,7 +22,6 @@ use crate::kernel;
 use crate::simulate::features::Feature;
 
 const COPY: &str = "damaged-copy";
-const BLOCK_BYTES: usize = 4096;
 /// Long enough for a scrub to read every history file.
 const SCRUB: Duration = Duration::from_secs(4);
 
@@ -129,8 +128,7 @@ impl Cluster {
             self.rest(0..if index > 0 { 3000 } else { 1 }).await;
             if index == NODES - 1 && self.etcd.is_none() && self.chance.bool() {
                 // An operator promotes a node without waiting for the recovery.
-                self.promote(false);
-                self.end_promotions().await;
+                self.promote_as_operator().await;
             }
             self.spawn(node);
         }
@@ -266,21 +264,20 @@ fn choose(mut files: Vec<PathBuf>, extensions: &[&str], chance: &mut Rng) -> Opt
     Some(files.swap_remove(last - chance.usize(..=last).min(chance.usize(..=last))))
 }
 
+/// Damages the part of the file that is in use, and half of the time the end of that part.
 fn damage_bytes(file: &Path, damage: Damage, chance: &mut Rng) -> io::Result<()> {
     let bytes = fs::read(file)?;
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
     // Its checksum differs between runs, so it must not decide how much of this file is used.
     let used = if file.ends_with("log.flushed") { bytes.len() } else { used };
-    let at =
-        if chance.bool() { chance.usize(..used) } else { used - 1 - chance.usize(..used.min(BLOCK_BYTES)) };
-    let opened = fs::File::options().write(true).open(file)?;
-    match damage {
-        Damage::Flip => opened.write_all_at(&[bytes[at] ^ 1 << chance.u8(..8)], at as u64),
-        Damage::Zero => {
-            let start = at - at % BLOCK_BYTES;
-            opened.write_all_at(&vec![0; BLOCK_BYTES.min(bytes.len() - start)], start as u64)
-        }
-        Damage::Truncate => opened.set_len(at as u64),
-        _ => fs::remove_file(file),
-    }
+    let last_block = used.min(BLOCK_BYTES as usize);
+    let offset = if chance.bool() { chance.usize(..used) } else { used - 1 - chance.usize(..last_block) };
+    let offset = offset as u64;
+    let damage = match damage {
+        Damage::Flip => FileDamage::FlipBit { offset, bit: chance.u8(..8) },
+        Damage::Zero => FileDamage::ZeroBlock(offset),
+        Damage::Truncate => FileDamage::Truncate(offset),
+        _ => FileDamage::Remove,
+    };
+    damage.apply(file)
 }

@@ -1,4 +1,4 @@
-//! Decides whether a cluster may wait for an absent member, because an acknowledged write could be lost without it (F17).
+//! Collects the evidence on whether a cluster may wait for an absent member, because an acknowledged write could be lost without it (F17).
 //!
 //! A node's own doubt is not enough, and the rule that refuses a promotion is not used. The check reads the segment files
 //! as each node found them, and determines which members can have had a write that no reachable log has.
@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use headwater_harness::health;
+use headwater_harness::internal::{Conditions, LogEvidence, files_with_extension};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::{LogPosition, NodeReport};
@@ -43,9 +44,7 @@ pub(super) fn flushed_max(data_dir: &Path) -> Lsn {
 
 /// The first sentinel in the last segment that has been written to.
 fn first_sentinel(data_dir: &Path) -> Option<Lsn> {
-    let mut segments = Vec::from_iter(fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()));
-    segments.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
-    segments.sort();
+    let segments = files_with_extension(data_dir, &["wal"]).ok()?;
     for segment in segments.iter().rev() {
         let first: u64 = segment.file_stem()?.to_str()?.parse().ok()?;
         let file = fs::read(segment).ok()?;
@@ -80,9 +79,14 @@ fn has_absence_of_others(reports: &[NodeReport], best: LogPosition) -> bool {
 
 impl Cluster {
     /// Whether the members in `group` could lose an acknowledged write if they continued without the others.
-    pub(super) async fn could_lose_a_write(&self, group: &[usize], faults: &[Fault]) -> bool {
-        let replicas = usize::from(self.features.commit.replicas());
-        if replicas == 0 || group.len() == NODES {
+    pub(super) async fn could_lose_a_write(
+        &self,
+        conditions: &Conditions,
+        group: &[usize],
+        faults: &[Fault],
+    ) -> bool {
+        // No evidence could justify a wait in these cases.
+        if self.features.commit.replicas() == 0 || group.len() == NODES {
             return false;
         }
         let mut reports = Vec::new();
@@ -96,24 +100,22 @@ impl Cluster {
         // The RW has had time to record that the third member confirmed nothing. Older log formats have no such record.
         let must_have_absence =
             faults == [Fault::BlackoutWhileOneIsDown] && !self.has(Feature::FormatUpgrade);
-        if must_have_absence || has_absence_of_others(&reports, best) {
-            return false;
-        }
-        // A later write was acknowledged only if its RW and `replicas` other members had it.
-        let mut possible_holders = NODES - group.len();
+        let absence_is_recorded = must_have_absence || has_absence_of_others(&reports, best);
+        let knows_no_later_epoch = reports.iter().all(|report| report.members.epoch <= best.epoch);
+        let mut logs = Vec::new();
         for (&node, report) in group.iter().zip(&reports) {
             let end = log_end(report).map_or(Lsn::ZERO, |end| end.lsn);
             let evidence = self.evidence[node];
             info!(node, %end, ?evidence, best = %best.lsn, "checking whether a write is at risk");
             let doubt = report.failover.as_ref().and_then(|failover| failover.doubt);
-            if doubt >= Some(best.epoch) && evidence.flushed_max > best.lsn {
-                possible_holders += 1;
-            } else if report.node == best.rw
-                && reports.iter().all(|report| report.members.epoch <= best.epoch)
-            {
-                return false;
-            }
+            logs.push(if doubt >= Some(best.epoch) && evidence.flushed_max > best.lsn {
+                LogEvidence::MayHaveLostWrites
+            } else if report.node == best.rw && knows_no_later_epoch {
+                LogEvidence::IntactOnLastRw
+            } else {
+                LogEvidence::Intact
+            });
         }
-        possible_holders > replicas
+        conditions.could_lose_a_write(&logs, absence_is_recorded)
     }
 }

@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use headwater_harness::accidents::{Recovery, Testbed};
+use headwater_harness::internal::{Disruption, FaultTestbed, Link, heal};
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use tokio::time::{sleep, sleep_until};
 use tracing::info;
 
 use super::{CLIENTS, Cluster, ETCD_TTL, LEASE, NODES};
-use crate::kernel::{self, Faults, Link};
+use crate::kernel::{self, Faults};
 
 /// The most faults in one turn.
 const FAULTS_MAX: usize = 3;
@@ -106,9 +107,11 @@ impl Cluster {
     pub(super) async fn disturb(&mut self, load: &Load) -> Result<(), String> {
         let rw = self.heal().await?;
         self.disturb_application(load, rw).await;
-        let (limit, is_promoting) = (self.draw_limit(), !self.promotions.is_empty());
+        let limit = self.draw_limit();
+        let is_promoting = !self.promotions.is_empty();
         let mut node = if self.chance.bool() { rw } else { self.chance.usize(..NODES) };
-        let (count, mut faults) = (self.chance.usize(1..=FAULTS_MAX), Vec::new());
+        let count = self.chance.usize(1..=FAULTS_MAX);
+        let mut faults = Vec::new();
         if count == 1 && Instant::now() < self.key_restored_at {
             // Otherwise the fault would not be a single one.
             sleep_until(self.key_restored_at.into()).await;
@@ -124,7 +127,7 @@ impl Cluster {
             self.rest(0..leases * LEASE.as_millis() as u64).await;
             // A supervisor may have restarted a node by now.
             if self.chance.bool() {
-                self.start_ended()?;
+                (0..self.nodes.len()).try_for_each(|node| self.supervise(node))?;
             }
             // Faults on one node, such as a slow disk and a power loss, expose more together.
             if limit != Limit::OneNode && self.chance.bool() {
@@ -140,7 +143,7 @@ impl Cluster {
         // Once all members run with their data, they need an operator only to complete an operator's promotion.
         let recovery =
             if faults.contains(&Fault::Promotion) { Recovery::PATIENT } else { Recovery::Unattended };
-        let is_same_rw = self.heal_with(recovery).await? == rw;
+        let is_same_rw = heal(self, recovery).await? == rw;
         if self.etcd.is_some()
             && faults.iter().any(|fault| fault.is_about_etcd() || *fault == Fault::Isolation)
         {
@@ -188,15 +191,16 @@ impl Cluster {
         let third = (0..NODES).find(|third| ![node, other].contains(third)).expect("there are three nodes");
         info!(fault = fault.name(), node, other, "injecting a fault");
         self.count(&fault.name());
+        let peers = [other, third];
         let disk = self.disks[node];
         match fault {
-            Fault::Kill => self.kill(node),
+            Fault::Kill => Disruption::Kill(&[node]).inject(self),
             Fault::KillTwo => {
-                self.kill(node);
+                Disruption::Kill(&[node]).inject(self);
                 self.rest(0..50).await;
-                self.kill(other);
+                Disruption::Kill(&[other]).inject(self);
             }
-            Fault::KillAll => (0..NODES).for_each(|node| self.kill(node)),
+            Fault::KillAll => Disruption::Kill(&Vec::from_iter(0..NODES)).inject(self),
             Fault::KillInFileChange => {
                 kernel::kill_at_file_operation(
                     self.site.host(node),
@@ -230,23 +234,23 @@ impl Cluster {
                 self.black_out();
                 (0..NODES).filter(|node| *node != down).for_each(|node| self.spawn(node));
             }
-            Fault::Pause => self.freeze(node),
-            Fault::Cut => cut(self.site.host(node), self.site.host(other)),
+            Fault::Pause => Disruption::Pause(&[node]).inject(self),
+            Fault::Cut => {
+                Disruption::Partition { node, peers: &[other], link: Link::DropsPackets }.inject(self)
+            }
             Fault::OneWayCut => {
-                let link = [Link::DropsPackets, Link::DropsConnections, Link::RefusesConnections]
-                    [self.chance.usize(..3)];
-                let (is_inbound, peers) = (self.chance.bool(), self.chance.usize(1..NODES));
-                info!(?link, is_inbound, peers, "one-way partition");
-                for peer in [other, third].into_iter().take(peers) {
-                    let (from, to) = if is_inbound { (peer, node) } else { (node, peer) };
-                    kernel::set_link(self.site.host(from), self.site.host(to), link);
-                }
+                let links = [Link::DropsPackets, Link::DropsConnections, Link::RefusesConnections];
+                let link = links[self.chance.usize(..links.len())];
+                let is_inbound = self.chance.bool();
+                let peers = &peers[..self.chance.usize(1..NODES)];
+                Disruption::OneWayPartition { node, peers, is_inbound, link }.inject(self);
             }
             Fault::Isolation => {
-                let hosts = [self.site.host(other), self.site.host(third), CLIENTS, self.site.etcd_host];
-                hosts[..self.chance.usize(2..=hosts.len())]
-                    .iter()
-                    .for_each(|peer| cut(self.site.host(node), *peer));
+                Disruption::Partition { node, peers: &peers, link: Link::DropsPackets }.inject(self);
+                let other_hosts = [CLIENTS, self.site.etcd_host];
+                for host in &other_hosts[..self.chance.usize(..=other_hosts.len())] {
+                    cut(self.site.host(node), *host);
+                }
             }
             Fault::SlowDisk => {
                 let flush_delay = Duration::from_millis(self.chance.u64(1..=1600));
@@ -267,7 +271,7 @@ impl Cluster {
                 kernel::set_clock_off_by(self.site.host(node), self.chance.i64(-1 << 42..1 << 42))
             }
             Fault::Promotion => self.replace_rw(matches!(limit, Limit::None | Limit::KeepsPower)).await,
-            Fault::CutFromEtcd => cut(self.site.host(node), self.site.etcd_host),
+            Fault::CutFromEtcd => Disruption::CutFromEtcd { node, link: Link::DropsPackets }.inject(self),
             Fault::EtcdFrozen => self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, true)),
             Fault::EtcdWiped => self.start_etcd(),
         }
@@ -283,9 +287,9 @@ impl Cluster {
             let lost = if self.chance.u32(..3) == 0 { vec![other, rw] } else { vec![rw] };
             for node in lost {
                 if self.chance.bool() {
-                    self.kill(node);
+                    Disruption::Kill(&[node]).inject(self);
                 } else {
-                    self.freeze(node);
+                    Disruption::Pause(&[node]).inject(self);
                 }
                 self.rest(0..30).await;
             }
@@ -310,23 +314,13 @@ impl Cluster {
         kernel::lose_power(self.site.host(node));
     }
 
-    fn set_disk_faults(&mut self, node: usize, faults: Faults) {
+    pub(super) fn set_disk_faults(&mut self, node: usize, faults: Faults) {
         self.disks[node] = faults;
         kernel::set_disk_faults(self.site.host(node), faults);
     }
-
-    /// Ends every fault. The caller restarts the nodes that are down.
-    pub(super) fn repair(&mut self) {
-        for node in 0..NODES {
-            self.set_disk_faults(node, Faults::default());
-            kernel::kill_at_file_operation(self.site.host(node), None);
-        }
-        self.processes[..self.nodes.len()].iter().for_each(|process| kernel::set_paused(*process, false));
-        kernel::repair_links();
-        self.etcd.iter().for_each(|etcd| kernel::set_paused(*etcd, false));
-    }
 }
 
+/// Drops all packets between two hosts.
 pub(super) fn cut(a: usize, b: usize) {
     kernel::set_link(a, b, Link::DropsPackets);
     kernel::set_link(b, a, Link::DropsPackets);

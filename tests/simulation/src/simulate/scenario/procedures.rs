@@ -13,6 +13,7 @@ use headwater_client::Promotion;
 use headwater_harness::accidents::{Recovery, Testbed};
 use headwater_harness::cluster::eventually;
 use headwater_harness::history::History;
+use headwater_harness::internal::{FaultTestbed, heal, heal_until_stable};
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use headwater_protocol::status::{Problem, ProblemKind, cluster_problems};
@@ -143,7 +144,7 @@ impl Cluster {
             self.rest(0..pause_ms_max).await;
             self.spawn(node);
         }
-        let rw = self.heal_until_stable(Recovery::Unattended).await?;
+        let rw = heal_until_stable(self, Recovery::Unattended).await?;
         let report = self.nodes[rw].report().await;
         let commit = report.commit;
         if commit != Some(self.features.commit) {
@@ -198,7 +199,7 @@ impl Cluster {
 
     /// Replaces the RW without force. With `local` that is a switchover, because a crash could lose writes.
     async fn fail_over(&mut self) -> Result<(), String> {
-        let rw = self.heal_with(Recovery::Unattended).await?;
+        let rw = heal(self, Recovery::Unattended).await?;
         let in_order = self.features.commit == CommitMode::Local;
         info!(rw, "replacing the RW");
         if !in_order {
@@ -210,7 +211,7 @@ impl Cluster {
             let promoted = self.client().promote(&Promotion { in_order, ..Promotion::default() }).await;
             promoted.map_err(|error| format!("cannot replace the RW: {error}"))?;
         }
-        self.heal_until_stable(Recovery::Unattended).await.map(drop)
+        heal_until_stable(self, Recovery::Unattended).await.map(drop)
     }
 
     /// One more turn of faults. The history continues, so it must be linearizable across the procedures.
@@ -228,7 +229,7 @@ impl Cluster {
         self.heal().await?;
         load.writes(10).await;
         load.stop().await;
-        self.heal_until_stable(Recovery::PATIENT).await?;
+        heal_until_stable(self, Recovery::PATIENT).await?;
         self.verify(history).await.map(drop)
     }
 }
