@@ -19,7 +19,7 @@
 //! | write and read entries | [`append_after`], [`append_to`], [`committed`], [`assert_head`] |
 //! | run the `headwater` command, or another program | [`NodeExt::cli`], [`cli()`], [`Process`] |
 //! | speak HTTP or SQL | [`NodeExt::http`], [`http_get`], [`NodeExt::sql`] |
-//! | list or damage files | [`NodeExt::files`], [`files_under`], [`flip_bit`] |
+//! | list or damage files | [`NodeExt::files`], [`files_under`], [`flip_bit`]; the harness's `FileDamage` |
 //! | stall, cut or delay connections | the harness's `Proxy` and `DelayProxy` |
 //! | see, change or lose single requests | [`Relay`], [`FaultyRelay`], [`interleave`], [`S3Proxy`] |
 //! | count a thread's system calls | [`threads`] |

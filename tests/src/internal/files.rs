@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use headwater_harness::internal::{FileDamage, files_with_extension};
+
 use crate::cluster::report_skipped;
 use crate::small_disk::SmallDisk;
 
@@ -15,9 +17,8 @@ fn children(dir: &Path) -> Vec<PathBuf> {
 
 /// The files directly in `dir` that have this extension, in order.
 pub fn files_in(dir: &Path, extension: &str) -> Vec<PathBuf> {
-    let mut paths = children(dir);
-    paths.retain(|path| path.extension().is_some_and(|found| found == extension));
-    paths
+    let files = files_with_extension(dir, &[extension]);
+    files.unwrap_or_else(|error| panic!("cannot list {}: {error}", dir.display()))
 }
 
 /// All files in `dir` and its subdirectories, in order.
@@ -45,10 +46,8 @@ pub fn delete_files(files: impl IntoIterator<Item = impl AsRef<Path>>) {
 
 /// Flips a bit in the middle of a file. A second call undoes the first.
 pub fn flip_bit(file: &Path) {
-    let mut bytes = fs::read(file).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(file, bytes).unwrap();
+    let offset = file.metadata().unwrap().len() / 2;
+    FileDamage::FlipBit { offset, bit: 0 }.apply(file).unwrap();
 }
 
 /// Mounts a disk of this size at `path`. Returns `None`, and reports a skip, if this host does not allow it.

@@ -7,9 +7,10 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{CommitMode, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::internal::NodeExt;
 use headwater_tests::promotion::promote;
 
-use super::damage::{Damage, assert_recovers, crash, files, is_quarantined, three, write};
+use super::damage::{Damage, assert_recovers, crash, is_quarantined, three, write};
 
 /// Sixty such entries exceed the ring buffer, so an RO that misses them is fed from the segments.
 const BYTES: usize = 6000;
@@ -69,7 +70,7 @@ async fn f18_the_rw_replaces_corrupt_and_missing_checkpoints() {
         };
         eventually("the RW has deleted the log that the RO needs", is_deleted).await;
         rw.pause();
-        files(rw, "checkpoint").into_iter().for_each(|path| {
+        rw.files("checkpoint").into_iter().for_each(|path| {
             let middle = fs::metadata(&path).unwrap().len() / 2;
             damage.at(path, middle);
         });

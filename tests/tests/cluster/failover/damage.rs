@@ -4,11 +4,11 @@ use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use headwater_harness::internal::{FileDamage, files_with_extension};
+use headwater_harness::internal::FileDamage;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{shard, until_new_rw};
+use headwater_tests::internal::{NodeExt, shard, until_new_rw};
 
 /// A kind of [`FileDamage`], whose place is chosen later.
 #[derive(Clone, Copy, Debug)]
@@ -37,10 +37,6 @@ pub(super) async fn write(rw: &Node, seqnos: Range<u64>, bytes: usize) {
     .await;
 }
 
-pub(super) fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
-    files_with_extension(&node.data_dir(), &[extension]).unwrap()
-}
-
 impl Damage {
     /// Damages the place where the entry's data starts.
     pub(super) fn at_entry(self, node: &Node, seqno: u64) {
@@ -49,7 +45,7 @@ impl Damage {
             let at = fs::read(&path).ok()?.windows(mark.len()).position(|bytes| bytes == mark)?;
             Some((path, at as u64))
         };
-        let (path, at) = files(node, "wal").into_iter().find_map(locate).expect("the entry is in the log");
+        let (path, at) = node.files("wal").into_iter().find_map(locate).expect("the entry is in the log");
         self.at(path, at);
     }
 

@@ -16,7 +16,7 @@ use headwater_tests::internal::{NodeExt, shard, until_new_rw};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 use tokio::time::sleep;
 
-use super::damage::{Damage, assert_recovers, crash, files, is_quarantined, three, write};
+use super::damage::{Damage, assert_recovers, crash, is_quarantined, three, write};
 
 const BYTES: usize = 200;
 const FIRST: Epoch = Epoch::new(1);
@@ -67,7 +67,7 @@ fn restore_directory(node: &Node) {
 
 /// The log then ends after a valid record, with no sign of the later ones.
 fn restore_segment(node: &Node) {
-    let segment = files(node, "wal").remove(0);
+    let segment = node.files("wal").remove(0);
     fs::copy(backup(node).join(segment.file_name().unwrap()), segment).unwrap();
 }
 
@@ -132,7 +132,7 @@ async fn f17_a_cold_backup_that_overwrites_the_files_in_place_is_noticed() {
     cluster.settled(FIRST.next()).await;
     stop_with_a_lagging_node(&mut cluster).await;
     let [rw, ro, lagging] = three(&mut cluster);
-    files(ro, "wal").into_iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    ro.files("wal").into_iter().for_each(|segment| fs::remove_file(segment).unwrap());
     copy_all(&backup(ro), &ro.data_dir()).unwrap();
     ro.start().await;
     lagging.start().await;
@@ -357,7 +357,7 @@ async fn write_up_to_a_block_boundary(cluster: &Cluster) {
 
 /// Leaves what a large torn write at the LSN `end` does: some of its bytes, and then only zeros.
 fn tear(node: &Node, end: u64) {
-    let segment = fs::File::options().write(true).open(files(node, "wal").remove(0)).unwrap();
+    let segment = fs::File::options().write(true).open(node.files("wal").remove(0)).unwrap();
     let mut tail = vec![0; (segment.metadata().unwrap().len() - 4096 - end) as usize];
     tail[..512].fill(0x5a);
     segment.write_all_at(&tail, 4096 + end).unwrap();
@@ -478,7 +478,7 @@ async fn f17_a_doubt_outlasts_its_evidence_and_ends_when_the_node_has_caught_up(
     let [rw, ro, _] = three(&mut cluster);
     ro.kill();
     rw.pause();
-    let segment = files(ro, "wal").remove(0);
+    let segment = ro.files("wal").remove(0);
     let intact = fs::read(&segment).unwrap();
     Damage::FlipBit.at_entry(ro, 9);
     ro.start().await;
@@ -531,7 +531,7 @@ async fn a_lone_rw_without_its_log_does_not_bootstrap_again() {
     let mut cluster = Cluster::start(&[], &[]).await;
     write(&cluster.rw, 0..1, BYTES).await;
     cluster.rw.kill();
-    files(&cluster.rw, "wal").into_iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    cluster.rw.files("wal").into_iter().for_each(|segment| fs::remove_file(segment).unwrap());
     cluster.rw.spawn();
     assert!(cluster.rw.serves().await.is_err());
     assert!(cluster.rw.log().contains("is missing, and no other member has a copy"), "{}", cluster.rw.log());

@@ -8,7 +8,7 @@ use headwater_tests::cluster::{Cluster, Node, eventually};
 use headwater_tests::internal::NodeExt;
 use headwater_tests::promotion::hand_over;
 
-use super::damage::{Damage, assert_recovers, files, is_quarantined, write};
+use super::damage::{Damage, assert_recovers, is_quarantined, write};
 
 const OFTEN: (&str, &str) = ("scrub-every", "20ms");
 const SMALL_SEGMENTS: (&str, &str) = ("segment-bytes", "64KiB");
@@ -46,7 +46,7 @@ async fn heal_lone_rw(flags: &[(&'static str, &str)], damage: impl FnOnce(&Node)
     let mut cluster = Cluster::start(&[&[OFTEN, SMALL_SEGMENTS], flags].concat(), &[]).await;
     write(&cluster.rw, 0..ENTRIES, BYTES).await;
     if flags.contains(&CHECKPOINTS) {
-        eventually("it has a checkpoint", async || files(&cluster.rw, "checkpoint").pop()).await;
+        eventually("it has a checkpoint", async || cluster.rw.files("checkpoint").pop()).await;
     }
     heal(&mut cluster.rw, damage).await;
     assert_recovers(&cluster, Epoch::NONE, ENTRIES, BYTES).await;
@@ -59,7 +59,8 @@ async fn f19_a_lone_rw_survives_a_corrupt_log() {
         heal_lone_rw(&[], |rw| Damage::RemoveSegment.at_entry(rw, 0)),
         heal_lone_rw(&[], |rw| Damage::ZeroBlock.at_entry(rw, ENTRIES - 1)),
         heal_lone_rw(&[], |rw| Damage::TruncateSegment.at_entry(rw, ENTRIES - 1)),
-        heal_lone_rw(&[], |rw| files(rw, "wal")
+        heal_lone_rw(&[], |rw| rw
+            .files("wal")
             .into_iter()
             .take(4)
             .for_each(|file| Damage::FlipBit.at(file, 20))),
@@ -69,7 +70,7 @@ async fn f19_a_lone_rw_survives_a_corrupt_log() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f19_a_corrupt_checkpoint_is_replaced() {
     heal_lone_rw(&[CHECKPOINTS], |rw| {
-        files(rw, "checkpoint").into_iter().for_each(|file| Damage::FlipBit.at(file, 5000));
+        rw.files("checkpoint").into_iter().for_each(|file| Damage::FlipBit.at(file, 5000));
     })
     .await;
 }
@@ -88,7 +89,7 @@ async fn f19_a_wiped_segment_gets_no_header_before_a_checkpoint_replaces_it() {
     // The first pass reads the log only after the damage.
     let mut cluster = Cluster::start(&[(OFTEN.0, "3s"), SMALL_SEGMENTS], &[]).await;
     write(&cluster.rw, 0..ENTRIES, BYTES).await;
-    let segment = files(&cluster.rw, "wal").remove(1);
+    let segment = cluster.rw.files("wal").remove(1);
     let wiped = vec![0; segment.metadata().unwrap().len() as usize];
     cluster.rw.pause();
     fs::write(&segment, &wiped).unwrap();
@@ -107,7 +108,7 @@ async fn f19_an_ro_keeps_its_log_and_its_id() {
     write(&cluster.rw, 0..ENTRIES, BYTES).await;
     heal(&mut cluster.ros[0], |ro| {
         Damage::FlipBit.at_entry(ro, 3);
-        fs::write(&files(ro, "wal")[1], "").unwrap();
+        fs::write(&ro.files("wal")[1], "").unwrap();
     })
     .await;
     assert_recovers(&cluster, Epoch::NONE, ENTRIES, BYTES).await;
@@ -119,7 +120,7 @@ async fn f19_only_files_that_the_node_has_not_deleted_itself_are_missing() {
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     write(&cluster.rw, 0..ENTRIES, BYTES).await;
     cluster.ros[0].kill();
-    let (oldest, mut end) = (files(&cluster.ros[0], "wal").pop().unwrap(), ENTRIES);
+    let (oldest, mut end) = (cluster.ros[0].files("wal").pop().unwrap(), ENTRIES);
     let oldest = cluster.rw.data_dir().join(oldest.file_name().unwrap());
     eventually("the log that the RO needs is deleted", async || {
         write(&cluster.rw, end..end + 2, BYTES).await;
@@ -139,7 +140,7 @@ async fn f19_only_files_that_the_node_has_not_deleted_itself_are_missing() {
     // Only the scrubber may cause the next checkpoint. One that is due anyway would leave it nothing to find.
     cluster.ros[0].kill();
     cluster.ros[0].set(CHECKPOINTS.0, "1GiB").start().await;
-    let remove = |rw: &Node| files(rw, "checkpoint").iter().for_each(|file| fs::remove_file(file).unwrap());
+    let remove = |rw: &Node| rw.files("checkpoint").iter().for_each(|file| fs::remove_file(file).unwrap());
     heal(&mut cluster.ros[0], remove).await;
     assert_recovers(&cluster, Epoch::NONE, end + ENTRIES, BYTES).await;
 }
