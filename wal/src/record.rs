@@ -20,7 +20,7 @@
 //! | --- | --- | --- |
 //! | 1 | append | u64 seqno, name, data |
 //! | 2 | truncate | u64 cut, name |
-//! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes, u64 lease in ms, 16 bytes node id |
+//! | 3 | epoch start | u64 start, u64 previous end, u64 previous chain, 16 bytes cluster id, u64 ring bytes, u32 lease in ms, u32 epoch id or 0, 16 bytes node id |
 //! | 4 | close: the log was closed gracefully, and all before it was flushed | empty |
 //! | 5 | reserved for checkpoint marks | |
 //! | 6 | atomic commit (format 2) | see `record/commit.rs` and `record/receipt.rs` |

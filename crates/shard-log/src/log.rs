@@ -238,12 +238,12 @@ impl ShardLog {
         from: Seqno,
         read: impl FnOnce(Bounds, Entries<'_>) -> R,
     ) -> Option<R> {
-        self.read(shard, |shard| read(shard.bounds(), shard.entries_from(from)))
+        self.read_resident(shard, |shard| read(shard.bounds(), shard.entries_from(from)))
     }
 
     /// The shard's bounds, or none if it was never written.
     pub fn bounds(&self, shard: &str) -> Option<Bounds> {
-        self.read(shard, Shard::bounds)
+        self.read_resident(shard, Shard::bounds)
     }
 
     /// The entry with the largest seqno and the shard's bounds at the same instant, or none if it was never written.
@@ -274,7 +274,7 @@ impl ShardLog {
     /// Up to `limit` entries from `from`, ascending, with at most `bytes_max` bytes of data. The first entry
     /// is returned whatever its size. `None` if the shard was never written.
     pub fn scan(&self, shard: &str, from: Seqno, limit: u32, bytes_max: u32) -> Option<Scan> {
-        self.read(shard, |shard| shard.scan(from, limit, bytes_max))
+        self.read_resident(shard, |shard| shard.scan(from, limit, bytes_max))
     }
 
     /// Up to `limit` sorted names that start with `prefix` and follow `after`, and whether there are more.
@@ -451,6 +451,21 @@ impl ShardLog {
     /// Like [`ShardLog::visit`], with the whole shard.
     pub fn read<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         let hash = hash_of(name);
+        let map = self.readable_map(hash);
+        let mut idle;
+        Some(read(match map.get(hash, name) {
+            Some(shard) => shard,
+            None => {
+                idle = self.idle_shard(name)?;
+                self.lend(&mut idle, name);
+                &idle
+            }
+        }))
+    }
+
+    /// Like [`ShardLog::read`], for a reader that does not ask an idle shard for its [head](Shard::head_entry).
+    pub(crate) fn read_resident<R>(&self, name: &str, read: impl FnOnce(&Shard) -> R) -> Option<R> {
+        let hash = hash_of(name);
         self.read_in(&self.readable_map(hash), hash, name, read)
     }
 
@@ -460,7 +475,7 @@ impl ShardLog {
         Some(read(match map.get(hash, name) {
             Some(shard) => shard,
             None => {
-                idle = self.lend(*self.idle_shard(name)?, name);
+                idle = self.idle_shard(name)?;
                 &idle
             }
         }))

@@ -129,7 +129,7 @@ pub struct Plan {
 impl Plan {
     /// Plans as far as memory decides. `None` if there is no such shard.
     pub fn new(log: &ShardLog, name: &ShardName, limits: Limits) -> Option<Plan> {
-        log.read(name.as_str(), |shard| {
+        log.read_resident(name.as_str(), |shard| {
             let (lo, head, first) =
                 (shard.bounds().lo.get(), shard.head().get(), shard.first_resident().get());
             let end = match (shard.evictable(limits.settled), shard.cold()) {

@@ -123,8 +123,10 @@ impl States {
         };
         let shards: Vec<_> = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
         if let Some(tombstones) = &mut self.tombstones {
-            let has_expired = |part: &String| self.log.expired(part).deletion.lsn() > Lsn::ZERO;
-            if let Err(error) = tombstones.check(&shards, || self.prefix.parts().iter().any(has_expired)) {
+            let expiries = self.prefix.parts().iter().map(|part| self.log.expired(part).lsn);
+            if let Err(error) =
+                tombstones.check(&shards, snapshot.lsn(), || expiries.max().unwrap_or_default())
+            {
                 return error.into();
             }
         }

@@ -155,11 +155,10 @@ impl ShardLog {
 
     /// Prepares the copy of an idle shard for a reader, which may ask for its [head](Shard::head_entry).
     #[cold]
-    pub(super) fn lend(&self, mut idle: Shard, name: &str) -> Shard {
+    pub(super) fn lend(&self, idle: &mut Shard, name: &str) {
         if let Some(store) = self.store() {
             idle.read_head_from(store, name);
         }
-        idle
     }
 
     /// A shard, for a change that leaves it idle or active. An idle one is copied to `idle`, for [`ShardLog::update_idle`].

@@ -52,9 +52,12 @@ impl ShardLog {
             return read(Some(shard), map.removal(hash, name));
         }
         let packed = self.packed.read();
-        let (idle, removal) = packed.idle.get(name).unzip();
+        let (mut idle, removal) = packed.idle.get(name).unzip();
         let removal = removal.or_else(|| Some(packed.deleted.get(name)?.1));
         drop(packed);
-        read(idle.map(|shard| self.lend(shard, name)).as_ref(), removal.flatten())
+        if let Some(idle) = &mut idle {
+            self.lend(idle, name);
+        }
+        read(idle.as_ref(), removal.flatten())
     }
 }

@@ -24,23 +24,27 @@ struct Sent {
 pub(super) struct SentTombstones {
     /// The names whose last state sent is a tombstone, by their hashes. `None` once they have exceeded a limit.
     by_name: Option<HashMap<u128, Sent>>,
+    /// The LSN of the first reply. A tombstone that had expired by then was never sent.
+    first_lsn: Option<Lsn>,
     charge: BufferCharge,
 }
 
 impl SentTombstones {
     pub(super) fn new(account: &Account) -> SentTombstones {
-        SentTombstones { by_name: Some(HashMap::new()), charge: account.charge() }
+        SentTombstones { by_name: Some(HashMap::new()), first_lsn: None, charge: account.charge() }
     }
 
-    /// Records the states of a reply, and fails if the client could misread one. `may_have_expired` says whether any
-    /// tombstone under the prefix may ever have expired.
+    /// Records the states of a reply at `lsn`, and fails if the client could misread one. `last_expiry` returns an upper
+    /// bound on the LSN at which a tombstone under the prefix last expired.
     pub(super) fn check(
         &mut self,
         states: &[ShardInfo],
-        may_have_expired: impl FnOnce() -> bool,
+        lsn: Lsn,
+        last_expiry: impl FnOnce() -> Lsn,
     ) -> Result<(), Error> {
+        let first_lsn = *self.first_lsn.get_or_insert(lsn);
         let Some(by_name) = &mut self.by_name else {
-            if !states.is_empty() && may_have_expired() {
+            if !states.is_empty() && last_expiry() > first_lsn {
                 return Err(refusal("tombstones expire under this prefix, and it has too many to track"));
             }
             return Ok(());
@@ -98,23 +102,23 @@ mod tests {
             ("reused and deleted", tombstone("a", 3, 16), true),
         ] {
             let mut sent = SentTombstones::new(&Account::unbounded());
-            sent.check(&[tombstone("a", 3, 8)], || true).unwrap();
-            assert_eq!(sent.check(&[later], || true).is_err(), ends, "{case}");
+            sent.check(&[tombstone("a", 3, 8)], Lsn::new(8), || Lsn::ZERO).unwrap();
+            assert_eq!(sent.check(&[later], Lsn::new(16), || Lsn::new(16)).is_err(), ends, "{case}");
         }
     }
 
     #[test]
-    fn beyond_its_limits_a_watch_ends_only_if_tombstones_expire() {
+    fn beyond_its_limits_a_watch_ends_only_if_a_tombstone_has_expired_since_it_began() {
         let memory = Memory::new(Plan { buffers: 256 << 10, ..Plan::default() });
         for (account, count) in
             [(memory.account().unwrap(), 5000), (Account::unbounded(), TOMBSTONES_MAX + 1)]
         {
             let mut sent = SentTombstones::new(&account);
             let tombstones = Vec::from_iter((0..count).map(|number| tombstone(&number.to_string(), 0, 8)));
-            sent.check(&tombstones, || true).unwrap();
+            sent.check(&tombstones, Lsn::new(16), || Lsn::new(16)).unwrap();
             assert_eq!(sent.charge.bytes(), 0);
-            sent.check(&[live("a", 0, 16)], || false).unwrap();
-            assert!(sent.check(&[live("a", 0, 16)], || true).is_err());
+            sent.check(&[live("a", 0, 32)], Lsn::new(32), || Lsn::new(16)).unwrap();
+            assert!(sent.check(&[live("a", 0, 32)], Lsn::new(32), || Lsn::new(24)).is_err());
         }
     }
 }
