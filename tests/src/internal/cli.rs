@@ -157,6 +157,8 @@ impl Cli {
     /// Runs it with `--json`. Returns its exit code and its report.
     pub async fn json(self) -> (i32, Value) {
         let output = self.with_json().run().await;
+        // A failing test shows this.
+        eprint!("{}", output.stderr);
         (output.code, output.json())
     }
 

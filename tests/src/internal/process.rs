@@ -54,7 +54,7 @@ impl Output {
     }
 }
 
-/// A running program. Dropping it terminates the program. During a panic, that also prints its standard error.
+/// A running program. Dropping it kills the program. During a panic, that also prints its standard error.
 pub struct Process {
     child: Child,
     /// A pipe, so a program whose output is not read blocks, as it would in a shell.
@@ -73,7 +73,11 @@ impl Process {
     pub fn spawn_with_stdout(command: &mut Command, stdout: impl Into<Stdio>) -> Process {
         let stderr = NamedTempFile::new().unwrap();
         let spawned = command.stdout(stdout).stderr(stderr.reopen().unwrap()).spawn();
-        let mut child = spawned.unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"));
+        let mut child = spawned.unwrap_or_else(|error| {
+            panic!(
+                "cannot run {command:?}: {error}; `scripts/install-deps` installs the tools that tests need"
+            )
+        });
         Process { stdout: child.stdout.take().map(BufReader::new), child, stderr, stderr_lines_read: 0 }
     }
 
@@ -156,16 +160,14 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // SIGTERM comes first, so that a program such as `headwater demo` stops its own children.
-        if !self.has_exited() {
-            self.signal(Signal::TERM);
-            self.signal(Signal::CONT);
-            self.close_stdout();
-            if poll(|| self.has_exited().then_some(())).is_none() {
-                self.kill();
-            }
-        }
         if std::thread::panicking() {
+            // A failed test has not stopped a program such as `headwater demo`, which must stop its own children.
+            if !self.has_exited() {
+                self.signal(Signal::TERM);
+                self.signal(Signal::CONT);
+                self.close_stdout();
+                poll(|| self.has_exited().then_some(()));
+            }
             let stderr = fs::read(&self.stderr).unwrap_or_default();
             eprintln!(
                 "--- the standard error of process {}\n{}",
@@ -173,6 +175,7 @@ impl Drop for Process {
                 String::from_utf8_lossy(&stderr)
             );
         }
+        self.kill();
     }
 }
 

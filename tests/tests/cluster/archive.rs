@@ -24,7 +24,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, shard};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::snapshot::Snapshot;
 use serde_json::Value;
@@ -80,7 +80,7 @@ impl Writer {
     async fn write(&mut self, writes: u64) {
         for _ in 0..writes {
             self.written += 1;
-            let shard = ShardName::new(&format!("s{}", self.written % SHARDS)).unwrap();
+            let shard = shard(&format!("s{}", self.written % SHARDS));
             let data = vec![self.written as u8; 1000];
             let (seqno, mut lsn) = self.client.append(&shard, data.clone().into()).await.unwrap();
             let entries = self.state.entry(shard.clone()).or_default();
@@ -172,7 +172,7 @@ async fn a_restore_reproduces_earlier_states() {
     let mut ro = Node::ro(dir.path(), "new", rw.address(), "auto");
     ro.start().await;
     ro.attached().await;
-    let shard = ShardName::new("s1").unwrap();
+    let shard = shard("s1");
     let written = rw.client(PATIENCE).await.append(&shard, "after".into()).await.unwrap();
     let head = ro.connect().await.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().seqno, written.0);
@@ -212,7 +212,7 @@ async fn writes_lost_in_a_promotion_are_not_restored() {
     writer.write(100).await;
     cluster.rw.on_an_ros_disk(writer.end).await;
     cluster.ros[0].kill();
-    let lost = ShardName::new("lost").unwrap();
+    let lost = shard("lost");
     let (_, lsn) = cluster.rw.client(PATIENCE).await.append(&lost, vec![1; 9000].into()).await.unwrap();
     cluster.rw.until_archived(lsn).await;
     cluster.rw.pause();

@@ -147,10 +147,7 @@ async fn an_rw_that_does_not_use_etcd_is_not_replaced() {
     append(&cluster.client().await, "one").await;
     cluster.rw.terminate();
     cluster.rw.exited().await;
-    for (flag, value) in flags {
-        cluster.rw.set(flag, value);
-    }
-    cluster.rw.start().await;
+    cluster.rw.set_flags(&flags).start().await;
     let all: Vec<_> = cluster.nodes().collect();
     until_new_rw(&all, Epoch::new(1)).await;
     cluster.assert_equal().await;

@@ -6,9 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::try_join_all;
-use headwater_protocol::ShardName;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
-use headwater_tests::internal::{ClusterExt, NodeExt, cli};
+use headwater_tests::internal::{ClusterExt, NodeExt, cli, shard};
 use serde_json::Value;
 
 use crate::fixtures::embedded::embed;
@@ -211,7 +210,7 @@ async fn ordinary_spellings_are_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_can_be_longer_than_one_response() {
     let cluster = Cluster::start(&[], &[]).await;
-    let names = Vec::from_iter((0..10_003).map(|i| ShardName::new(&format!("{i:05}")).unwrap()));
+    let names = Vec::from_iter((0..10_003).map(|i| shard(&format!("{i:05}"))));
     let client = cluster.rw.client(PATIENCE).await;
     for batch in names.chunks(200) {
         try_join_all(batch.iter().map(|name| client.compare_and_set(name, None, "".into()))).await.unwrap();

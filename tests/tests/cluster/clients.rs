@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use headwater_client::{Client, ClientError, Connection, Identity, Options, Promotion, ReadFrom, Watch};
-use headwater_protocol::{Consistency, Entry, ErrorKind, Lsn, Seqno, ShardName};
+use headwater_protocol::{Consistency, Entry, ErrorKind, Lsn, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
 use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 use tokio::io::AsyncWriteExt;
@@ -85,7 +85,7 @@ async fn a_stray_cluster_at_a_members_address_does_not_win_by_being_named_first(
 async fn a_promotion_ends_only_the_watches_that_passed_a_lost_entry() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
     let (client, mut watch) = started_watch(&cluster, ReadFrom::Replicas).await;
-    let intact = ShardName::new("intact").unwrap();
+    let intact = shard("intact");
     cluster.rw.on_an_ros_disk(client.append(&intact, entry(0).data).await.unwrap().1).await;
     let mut unaffected = client.watch_next(&intact).await.unwrap();
     cluster.ros[0].kill();
@@ -139,7 +139,7 @@ async fn a_watch_for_the_next_write_delivers_it_wherever_the_log_begins() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
     let client = connect(cluster.options()).await;
     for first in [0, 7, Seqno::MAX.get()].map(entry) {
-        let shard = ShardName::new(&format!("from {}", first.seqno)).unwrap();
+        let shard = shard(&format!("from {}", first.seqno));
         let mut early = client.watch_next(&shard).await.unwrap();
         client.begin(&shard, first.seqno, first.data.clone()).await.unwrap();
         assert_eq!(next(&mut early).await.as_ref(), Ok(&first));

@@ -6,8 +6,8 @@
 use std::fs;
 
 use headwater_client::Promotion;
+use headwater_protocol::Consistency;
 use headwater_protocol::status::Role;
-use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::promotion::{self, promote};
@@ -33,7 +33,7 @@ async fn with_a_new_disk() -> Cluster {
     let client = cluster.client().await;
     promote(&client, &Promotion::default()).await;
     let first_segment = cluster.ros[0].data_dir().join(format!("{:020}.wal", 0));
-    let filler = ShardName::new("filler").unwrap();
+    let filler = shard("filler");
     let is_gone = async || {
         client.append(&filler, vec![0; 10_000].into()).await.unwrap();
         (!first_segment.exists()).then_some(())

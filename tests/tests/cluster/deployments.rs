@@ -5,10 +5,10 @@ mod rdma_access;
 mod shipped;
 mod systemd;
 
-use headwater_protocol::{Consistency, Epoch, ShardName};
+use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::until_new_rw;
+use headwater_tests::internal::{shard, until_new_rw};
 
 use crate::fixtures::failover::append;
 
@@ -65,8 +65,7 @@ async fn bootstraps_once_and_fails_over(cluster: &mut Cluster, etcd: &mut [Etcd]
     until_new_rw(&Vec::from_iter(cluster.nodes()), epoch).await;
     for node in cluster.nodes() {
         assert_eq!(node.status().await.cluster_id, first.cluster_id);
-        let head =
-            node.connect().await.head(&ShardName::new("s").unwrap(), Consistency::Strong, PATIENCE).await;
+        let head = node.connect().await.head(&shard("s"), Consistency::Strong, PATIENCE).await;
         assert_eq!(head.unwrap().entry.unwrap().data, "before");
         // A leftover member would enlarge the quorum of the next failover.
         node.until("the lost disk is no member", |status| {

@@ -1,4 +1,4 @@
-//! Embedded replicas, rules M1 to M4 of `docs/internals/rules.md`. This file has the shared helpers.
+//! Embedded replicas, rules M1 to M4 of `docs/internals/rules.md`.
 
 mod availability;
 mod differential;

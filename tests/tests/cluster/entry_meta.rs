@@ -10,6 +10,7 @@ use headwater_client::{
 };
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
+use headwater_tests::internal::flags::FORMAT_2;
 use headwater_tests::internal::{
     Action, ClusterExt, NodeExt, Relay, append_to, cli_at, committed, interleave_with_meta, reader_at, seqno,
     shard as name,
@@ -121,7 +122,7 @@ async fn long_reads_keep_entries_and_metadata_aligned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_from_before_the_upgrade_have_none() {
-    let mut cluster = Cluster::start(&[("log-format-max", "2")], &["tcp"]).await;
+    let mut cluster = Cluster::start(&[FORMAT_2], &["tcp"]).await;
     let old = cluster.unrecorded_client().await;
     append_to(&old, &["s", "s"]).await;
     assert_eq!(all_reads(&old).await, [None, None]);

@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::{fs, io};
 
-use headwater_client::{Client, Consistency, Promotion, Seqno, ShardName};
+use headwater_client::{Client, Consistency, Promotion, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
 use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{NodeExt, Process, Relay};
+use headwater_tests::internal::{NodeExt, Process, Relay, shard};
 use headwater_tests::nodejs;
 use headwater_tests::promotion::{hand_over, promote};
 use rustix::process::Signal;
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// A running example. It is terminated when dropped.
+/// A running example. It is killed when dropped.
 struct Example {
     process: Process,
     stdout: NamedTempFile,
@@ -149,7 +149,7 @@ async fn the_config_store_settles_unknown_outcomes() {
 
 /// The candidate and the token of each write that a leader made.
 async fn leaders_writes(client: &Client) -> Vec<(usize, u64)> {
-    let output = ShardName::new("job/output").unwrap();
+    let output = shard("job/output");
     let scan = client.scan(&output, Seqno::ZERO, 100_000, Consistency::Strong).await.unwrap();
     let fields =
         scan.entries.iter().map(|entry| str::from_utf8(&entry.data).unwrap().split_once(' ').unwrap());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_client::ClientError;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{Consistency, Error, Seqno, ShardName};
+use headwater_protocol::{Consistency, Error, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
 use headwater_tests::history::Connection;
 use headwater_tests::internal::{ClusterExt, NodeExt, append_after, shard};
@@ -111,7 +111,7 @@ async fn a_partitioned_ro_reattaches_automatically() {
         let away = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| !rw.connected);
         ro.until("it has noticed", away).await;
         let connection = ro.connect().await;
-        let head = ShardName::new("load/0").unwrap();
+        let head = shard("load/0");
         assert_rejected_as_behind(connection.head(&head, Consistency::Strong, SOON)).await;
         let weak = connection.head(&head, Consistency::Eventual, PATIENCE).await.unwrap();
         assert!(weak.entry.is_some());

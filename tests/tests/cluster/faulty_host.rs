@@ -12,7 +12,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ErrorKind, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, cli};
+use headwater_tests::internal::{ClusterExt, cli, shard};
 
 /// The exit code of a node after a disk failure.
 const EXIT_DISK_FAILED: Option<i32> = Some(74);
@@ -38,7 +38,7 @@ async fn on_faulty_hosts(cluster: &mut Cluster) -> Vec<FaultyHost> {
 async fn a_node_exits_after_a_failed_fsync_and_restarts_without_loss() {
     let mut cluster = Cluster::start(&[], &["shm", "tcp"]).await;
     let hosts = on_faulty_hosts(&mut cluster).await;
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     let client = cluster.rw.client(PATIENCE).await;
     let (_, flushed) = client.append(&shard, "flushed".into()).await.unwrap();
     for ro in &cluster.ros {

@@ -10,7 +10,7 @@ use headwater_client::{
     ChangeKind, Client, ClientError, Commit, Feed, FeedChange, FeedError, FeedPosition, FeedStart,
 };
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::STATE_ONLY;
+use headwater_tests::internal::flags::{FORMAT_2, STATE_ONLY};
 use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 
@@ -115,7 +115,7 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_from_before_the_upgrade_come_first_by_name() {
-    let mut cluster = Cluster::start(&[("log-format-max", "2"), ("evict-above", "64KiB")], &["tcp"]).await;
+    let mut cluster = Cluster::start(&[FORMAT_2, ("evict-above", "64KiB")], &["tcp"]).await;
     fill(&cluster, 0..100).await;
     let client = cluster.ros[0].reader().await;
     assert!(failure(&mut client.feed("", Beginning, Eventual)).await.is_upgrade_needed());

@@ -4,18 +4,18 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use bytes::{Bytes, BytesMut};
-use headwater_protocol::ShardName;
 use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
-use headwater_tests::internal::{NodeExt, http_get};
+use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::{NodeExt, http_get, shard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
     // The lease is long enough for the RO to stay ready, even on a busy machine.
-    let flags = [("http-listen", "127.0.0.1:0"), ("lease", "10s")];
+    let flags = [HTTP, ("lease", "10s")];
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let shard = ShardName::new("a").unwrap();
+    let shard = shard("a");
     cluster.client().await.compare_and_set(&shard, None, Bytes::from("x")).await.unwrap();
     let (rw, ro) = (cluster.rw.http_address().await, cluster.ros[0].http_address().await);
 
@@ -75,7 +75,7 @@ async fn an_unauthenticated_client_sees_only_readiness() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_event_stream_shows_all_nodes_and_does_not_delay_shutdown() {
-    let mut cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
+    let mut cluster = Cluster::start_of_equals(&[HTTP], &["tcp"]).await;
     let mut stream = TcpStream::connect(cluster.ros[0].http_address().await).await.unwrap();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: here\r\n\r\n").await.unwrap();
     let mut seen = BytesMut::new();
@@ -104,7 +104,7 @@ fn promtool(args: &[&str], input: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_accepts_the_metrics_and_alerts() {
-    let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp"]).await;
+    let cluster = Cluster::start_of_equals(&[HTTP], &["tcp"]).await;
     let _replica = crate::fixtures::embedded::embed(&cluster.rw, "an application").await;
     let rw = cluster.rw.http_address().await;
     eventually("the embedded replica is counted", async || {

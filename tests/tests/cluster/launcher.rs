@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use headwater_client::Connection;
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::Consistency;
 use headwater_tests::cluster::{LocalCluster, PATIENCE};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 
 #[tokio::test]
 async fn a_local_cluster_serves_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = LocalCluster::start(dir.path(), "test", &[("a", "shm"), ("b", "tcp")]).await.unwrap();
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     let rw = Connection::open(cluster.rw().node.address(), PATIENCE).await.unwrap();
     rw.compare_and_set(&shard, None, "one".into(), PATIENCE).await.unwrap();
     for ro in cluster.ros() {

@@ -7,10 +7,9 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use headwater_client::ShardName;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{NodeExt, cli, http_get};
+use headwater_tests::internal::flags::{API, HTTP};
+use headwater_tests::internal::{NodeExt, cli, http_get, shard};
 use serde_json::Value;
 
 /// Returns the output of a command that must succeed.
@@ -33,7 +32,7 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
     fs::write(&secret_file, "the secret of the test cluster").unwrap();
     let secret = run(&mut cli("user ann --role admin --file").arg(&users).into_command());
     let flags = [
-        ("http-listen", "127.0.0.1:0"),
+        HTTP,
         ("http-api", "on"),
         ("secret-file", &secret_file),
         ("users", &users),
@@ -42,7 +41,7 @@ async fn an_ro_with_authentication_conforms_to_its_document() {
         ("deadline", "30s"),
     ];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let example = ShardName::new("orders-1").unwrap();
+    let example = shard("orders-1");
     cluster.client().await.append(&example, "placed".into()).await.unwrap();
     let ro = cluster.ros[0].http_address().await;
 

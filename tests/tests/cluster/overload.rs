@@ -9,6 +9,7 @@ use headwater_client::{Cas, ClientError};
 use headwater_protocol::{Consistency, Error, ErrorKind, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::history::Connection;
+use headwater_tests::internal::shard;
 use tokio::task::JoinSet;
 
 const IN_FLIGHT_MAX: usize = 64;
@@ -30,7 +31,7 @@ async fn write_on(
         if *stop.borrow() {
             return;
         }
-        let shard = ShardName::new(&format!("{name}/{n}")).unwrap();
+        let shard = shard(&format!("{name}/{n}"));
         match rw.compare_and_set(&shard, None, Bytes::from(vec![1; 200]), PATIENCE).await {
             Ok(Cas::Committed(..)) => drop(counts.committed.fetch_add(1, Ordering::Relaxed)),
             Err(error @ ClientError::Refused(Error::Overloaded(_))) => {

@@ -8,13 +8,12 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::Consistency;
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::{NodeExt, cli};
+use headwater_tests::internal::flags::{API, HTTP};
+use headwater_tests::internal::{NodeExt, cli, shard};
 use headwater_tests::proxy::{Mode, Proxy};
-
-const API: [(&str, &str); 2] = [("http-listen", "127.0.0.1:0"), ("http-api", "on")];
 
 /// Starts an RW with the API and one user, who has the prefix `own/`. Also returns the user's `NAME:SECRET`.
 async fn with_user(dir: &Path, role: &str) -> (Node, String) {
@@ -54,7 +53,7 @@ async fn until_headline(browser: &mut Browser, says: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_each_problem_and_its_node() {
-    let flags = [("http-listen", "127.0.0.1:0"), ("cluster", "orders")];
+    let flags = [HTTP, ("cluster", "orders")];
     let mut cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
     let network = Proxy::start(cluster.rw.address()).await;
     let mut far = cluster.ro("ro1", network.address(), "tcp");
@@ -105,15 +104,14 @@ async fn the_page_shows_each_problem_and_its_node() {
 async fn the_page_shows_sizes_and_a_failing_archive() {
     let archive = tempfile::tempdir().unwrap();
     let path = archive.path().to_str().unwrap();
-    let flags =
-        [("http-listen", "127.0.0.1:0"), ("cluster", "orders"), ("archive", path), ("archive-every", "1s")];
+    let flags = [HTTP, ("cluster", "orders"), ("archive", path), ("archive-every", "1s")];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let mut browser = page(&cluster.ros[0]).await;
     browser.show(1120, 480, false);
     until_headline(&mut browser, "All is well").await;
     cluster.rw.until("it is archived", |status| status.positions.archived == status.positions.visible).await;
     archive.close().unwrap();
-    let shard = ShardName::new("a").unwrap();
+    let shard = shard("a");
     cluster.client().await.compare_and_set(&shard, None, "abc".into()).await.unwrap();
     until_headline(&mut browser, "rw: Archiving fails").await;
     browser
@@ -126,12 +124,7 @@ async fn the_page_shows_sizes_and_a_failing_archive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_read_leases() {
     const LEASES: &str = "[...document.querySelectorAll('.lease')].map(line => line.textContent).join()";
-    let flags = [
-        ("http-listen", "127.0.0.1:0"),
-        ("cluster", "orders"),
-        ("read-lease", "on"),
-        ("read-lease-duration", "4s"),
-    ];
+    let flags = [HTTP, ("cluster", "orders"), ("read-lease", "on"), ("read-lease-duration", "4s")];
     let cluster = Cluster::start_of_equals(&flags, &["shm", "tcp"]).await;
     let mut load = cluster.load(8);
     load.pace(Duration::from_millis(2));
@@ -166,8 +159,7 @@ async fn the_page_shows_read_leases() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_escapes_names() {
-    let cluster =
-        Cluster::start(&[("http-listen", "127.0.0.1:0"), ("cluster", "<b>\n\x1b\u{202e}")], &[]).await;
+    let cluster = Cluster::start(&[HTTP, ("cluster", "<b>\n\x1b\u{202e}")], &[]).await;
     let mut browser = page(&cluster.rw).await;
     until_headline(&mut browser, "All is well").await;
     assert_eq!(browser.eval("byId('cluster').textContent"), r"Headwater: <b>\n\x1b\xe2\x80\xae");
@@ -176,8 +168,7 @@ async fn the_page_escapes_names() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_lists_embedded_replicas() {
     const CELLS: &str = "byId('embedded-rows').rows[0]?.cells";
-    let flags =
-        [("http-listen", "127.0.0.1:0"), ("embedded-read-leases", "on"), ("read-lease-duration", "10s")];
+    let flags = [HTTP, ("embedded-read-leases", "on"), ("read-lease-duration", "10s")];
     let cluster = Cluster::start(&flags, &[]).await;
     let replica = crate::fixtures::embedded::embed(&cluster.rw, "<b>\n\u{202e}").await;
     let mut browser = page(&cluster.rw).await;
@@ -195,7 +186,7 @@ async fn the_page_lists_embedded_replicas() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_counts_a_frozen_ro() {
-    let cluster = Cluster::start_of_equals(&[("http-listen", "127.0.0.1:0")], &["tcp", "tcp"]).await;
+    let cluster = Cluster::start_of_equals(&[HTTP], &["tcp", "tcp"]).await;
     let mut browser = page(&cluster.rw).await;
     browser.until("byId('summary').textContent.endsWith('2 of 2.')").await;
     cluster.ros[1].pause();

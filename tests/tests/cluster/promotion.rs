@@ -5,7 +5,7 @@ use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 use headwater_tests::promotion::{assert_not_promoted, hand_over, promote};
 use headwater_tests::proxy::Mode;
 
@@ -16,7 +16,7 @@ async fn a_restarted_node_remembers_the_latest_rw() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
     let client = cluster.client().await;
     cluster.settled(hand_over(&client, "ro0").await.epoch).await;
-    let (_, lsn) = client.append(&ShardName::new("s").unwrap(), "one".into()).await.unwrap();
+    let (_, lsn) = client.append(&shard("s"), "one".into()).await.unwrap();
     cluster.ros[0].on_an_ros_disk(lsn).await;
     cluster.rw.kill();
     cluster.ros[0].kill();
@@ -55,7 +55,7 @@ async fn a_promotion_does_not_stop_an_rw_without_attached_ros() {
     let is_alone = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| !rw.connected);
     cluster.ros[0].until("it is alone", is_alone).await;
     let client = cluster.client().await;
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     client.append(&shard, "one".into()).await.unwrap();
     let nobody_follows = |refused: &PromotionError| matches!(refused, PromotionError::NobodyFollows { .. });
     assert_not_promoted(&client, &Promotion::default(), nobody_follows).await;
@@ -74,7 +74,7 @@ async fn a_promotion_does_not_stop_an_rw_without_attached_ros() {
 async fn a_promotion_does_not_stop_an_rw_whose_ros_promised_a_later_epoch() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
     let client = cluster.client().await;
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     client.append(&shard, "one".into()).await.unwrap();
     let pledge = Pledge { epoch: Epoch::new(100), ..Pledge::default() };
     cluster.ros[0].connect().await.order(&Order::Pledge(pledge), PATIENCE).await.unwrap();

@@ -1,4 +1,4 @@
-//! Read leases, rules L1 to L13 of `docs/internals/rules.md`. This file has the shared helpers.
+//! Read leases, rules L1 to L13 of `docs/internals/rules.md`.
 //!
 //! Most tests use a long epoch lease, so that only the read lease rules can prevent a stale read.
 

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use headwater_protocol::Consistency;
 use headwater_protocol::regions::log;
 use headwater_protocol::status::ReadLeaseState;
-use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, assert_rejected_as_behind};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::reordering::ReorderingLink;
 
 async fn start() -> (Cluster, ReorderingLink) {
@@ -43,7 +43,7 @@ async fn reads_stay_linearizable_and_links_stay_open() {
 async fn a_clock_that_overtakes_its_commit_lsn_proves_no_freshness() {
     let (cluster, link) = start().await;
     let (client, ro) = (cluster.rw.client(PATIENCE).await, cluster.ros[0].connect().await);
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     for words in [&[log::FLUSHED][..], &[log::FLUSHED, log::FRESH_LSN]] {
         link.delay(words);
         let (seqno, _) = client.append(&shard, "x".into()).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_clock_that_overtakes_its_commit_lsn_proves_no_freshness() {
 async fn a_shutdown_that_overtakes_the_final_tail_is_not_taken_for_complete() {
     let (mut cluster, link) = start().await;
     link.delay(&[log::TAIL]);
-    cluster.rw.client(PATIENCE).await.append(&ShardName::new("s").unwrap(), "x".into()).await.unwrap();
+    cluster.rw.client(PATIENCE).await.append(&shard("s"), "x".into()).await.unwrap();
     cluster.rw.terminate();
     cluster.rw.exited().await;
     link.delay(&[]);

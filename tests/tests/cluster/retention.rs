@@ -12,7 +12,7 @@ use headwater_client::{Client, Commit, FeedError, FeedStart, RetentionPolicy};
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::status::RetentionStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::internal::flags::{FORMAT_2, FREQUENT_RETENTION, STATE_ONLY};
 use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
@@ -148,7 +148,7 @@ async fn t1_concurrent_policies_all_apply_up_to_their_size_limit_with_the_smalle
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t1_policies_need_log_format_3_and_then_cover_older_entries() {
-    let mut cluster = Cluster::start(&[FREQUENT_RETENTION, ("log-format-max", "2")], &[]).await;
+    let mut cluster = Cluster::start(&[FREQUENT_RETENTION, FORMAT_2], &[]).await;
     fill(&cluster, 0..10).await;
     let hour = policy("").with_max_age(Duration::from_secs(3600));
     assert!(cluster.unrecorded_client().await.set_retention(&hour).await.unwrap_err().is_upgrade_needed());

@@ -5,7 +5,7 @@ use headwater_protocol::Error;
 use headwater_protocol::status::ProblemKind::RetentionUnenforced;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, eventually};
-use headwater_tests::internal::flags::HTTP;
+use headwater_tests::internal::flags::{FORMAT_2, HTTP};
 use headwater_tests::internal::{
     Action, ClusterExt, NodeExt, cli_at, committed, http_get, interleave, scan_data, shard as name,
     until_cleared, until_shown,
@@ -90,7 +90,7 @@ async fn policies_are_set_listed_and_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_arguments_and_log_format_2_change_nothing() {
-    let cluster = Cluster::start(&[("log-format-max", "2")], &[]).await;
+    let cluster = Cluster::start(&[FORMAT_2], &[]).await;
     let rw = cluster.rw.address();
     for (args, why) in [
         ("set a", "--keep-all"),

@@ -13,7 +13,7 @@ use headwater_protocol::{Consistency, Epoch, Error, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::history::Connection;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::proxy::Block;
 use headwater_tests::snapshot::snapshot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -62,7 +62,7 @@ async fn stop_under_load(entries: u64) {
     for _ in 0..4 {
         let rw = cluster.rw.connect().await;
         for _ in 0..16 {
-            let shard = ShardName::new(&format!("w/{}", writers.len())).unwrap();
+            let shard = shard(&format!("w/{}", writers.len()));
             let rw = rw.clone();
             writers.spawn(async move { (shard.clone(), write_until_refused(rw, shard).await) });
         }
@@ -278,7 +278,7 @@ async fn an_rw_that_stepped_down_renews_no_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_is_refused_when_its_node_stops() {
     let mut cluster = Cluster::start(&[], &["shm"]).await;
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     let far = Consistency::AtLeast(Lsn::new(1 << 40));
     for stop_rw in [false, true] {
         let node = if stop_rw { &mut cluster.rw } else { &mut cluster.ros[0] };

@@ -14,7 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_client::{Client, Consistency, Entry, Seqno, ShardName};
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 use serde_json::Value;
 
 const LARGE_RECORDS: &[(&str, &str)] =
@@ -34,7 +34,7 @@ fn succeed(cluster: &Cluster, dir: &Path, args: &[&str]) -> Value {
 
 /// Creates a shard whose entries start at `first`.
 async fn create(client: &Client, name: &str, first: u64, entries: &[Bytes]) -> ShardName {
-    let shard = ShardName::new(name).unwrap();
+    let shard = shard(name);
     client.begin(&shard, Seqno::new(first).unwrap(), entries[0].clone()).await.unwrap();
     for data in &entries[1..] {
         client.append(&shard, data.clone()).await.unwrap();

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use headwater_protocol::text::needs_escape;
 use headwater_tests::cluster::{Cluster, Node, program};
+use headwater_tests::internal::flags::PG_LISTEN;
 use headwater_tests::internal::{NodeExt, connect_sql};
 use serde_json::Value;
 
@@ -167,7 +168,7 @@ fn a_nodes_argument_errors() {
 
 #[tokio::test]
 async fn sql_errors() {
-    let cluster = Cluster::start(&[("pg-listen", "127.0.0.1:0")], &[]).await;
+    let cluster = Cluster::start(&[PG_LISTEN], &[]).await;
     printed(run(cluster.dir.path(), &cluster.rw, "append @ x"), 0);
     let url = format!("postgres://ann@{}/headwater", cluster.rw.pg_address().await);
     let client = connect_sql(&url.parse().unwrap()).await.unwrap();

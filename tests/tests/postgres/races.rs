@@ -1,8 +1,8 @@
 //! Many who want the same: one gets it, and the others are told.
 
 use futures_util::future::join_all;
-use headwater_protocol::{Seqno, ShardName};
-use headwater_tests::internal::NodeExt;
+use headwater_protocol::Seqno;
+use headwater_tests::internal::{NodeExt, shard};
 
 use headwater_tests::postgresql::PostgreSql;
 
@@ -46,7 +46,7 @@ async fn races_end_as_on_postgresql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_mismatch_every_node_shows_the_winning_write() {
     let cluster = cluster(2).await;
-    let shard = ShardName::new("contended").unwrap();
+    let shard = shard("contended");
     let writers = (0..WRITERS).map(|i| {
         let (cluster, shard) = (&cluster, &shard);
         async move {

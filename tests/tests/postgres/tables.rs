@@ -1,7 +1,7 @@
 //! Databases, and tables that are dropped and created again.
 
 use headwater_protocol::{Consistency, ShardName};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 
 use crate::persist::connect;
 use crate::raw::Raw;
@@ -117,7 +117,7 @@ async fn native_shards_do_not_revive_a_dropped_native_table() {
         "0: DROP TABLE consensus; CREATE TABLE consensus (k text, n bigint, d bytea, PRIMARY KEY (k, n))",
     )
     .await;
-    let native = ShardName::new("x").unwrap();
+    let native = shard("x");
     let _ = cluster.client().await.compare_and_set(&native, None, "native".into()).await.unwrap();
     play(
         &mut both,

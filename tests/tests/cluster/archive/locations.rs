@@ -1,6 +1,6 @@
 //! Where an archive can be.
 
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
+use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, shard};
 
 use super::support::*;
 use super::*;
@@ -12,7 +12,7 @@ async fn rw(dir: &Path, name: &str, archive: impl ToString) -> Node {
 }
 
 async fn append(node: &Node) -> Lsn {
-    node.client(PATIENCE).await.append(&ShardName::new(node.name()).unwrap(), "x".into()).await.unwrap().1
+    node.client(PATIENCE).await.append(&shard(node.name()), "x".into()).await.unwrap().1
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +74,7 @@ async fn a_nested_archive_is_separate_and_a_shared_one_is_refused() {
     }
     for (name, parent) in [("outer", dir.path()), ("inner", &outer)] {
         let (_, state) = restored(parent, "to", &[]).await;
-        assert_eq!(Vec::from_iter(state.into_keys()), [ShardName::new(name).unwrap()]);
+        assert_eq!(Vec::from_iter(state.into_keys()), [shard(name)]);
     }
     assert_eq!(verify(&outer).await.0, 0);
     delete_files(archived_objects(&inner, "history.json"));

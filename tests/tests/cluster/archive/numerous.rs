@@ -1,6 +1,6 @@
 //! An archive with the many small objects of a quiet cluster.
 
-use headwater_tests::internal::{NodeExt, archived_objects, start_lsn};
+use headwater_tests::internal::{NodeExt, archived_objects, shard, start_lsn};
 
 use super::support::*;
 use super::*;
@@ -20,7 +20,7 @@ async fn many_objects_take_no_memory_and_make_a_checkpoint_due() {
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
     rw.set("archive", archive.display()).set("archive-every", "50ms").start().await;
     let client = rw.client(PATIENCE).await;
-    let (_, end) = client.append(&ShardName::new("s").unwrap(), vec![7; OBJECTS * 8].into()).await.unwrap();
+    let (_, end) = client.append(&shard("s"), vec![7; OBJECTS * 8].into()).await.unwrap();
     rw.until_archived(end).await;
     let before = peak_kib(&rw);
 

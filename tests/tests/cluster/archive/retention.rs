@@ -1,7 +1,7 @@
 //! Deleting old objects, by `archive prune` or by a lifecycle rule.
 
 use headwater_protocol::status::ArchiveStatus;
-use headwater_tests::internal::{NodeExt, archived_objects, delete_files, flip_bit, start_lsn};
+use headwater_tests::internal::{NodeExt, archived_objects, delete_files, flip_bit, shard, start_lsn};
 
 use super::support::*;
 use super::*;
@@ -66,7 +66,7 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
     abandoned.start().await;
     let client = abandoned.client(PATIENCE).await;
     promote(&client, &forced).await;
-    let (_, lsn) = client.append(&ShardName::new("lost").unwrap(), vec![1; 9000].into()).await.unwrap();
+    let (_, lsn) = client.append(&shard("lost"), vec![1; 9000].into()).await.unwrap();
     abandoned.until_archived(lsn).await;
     abandoned.kill();
 

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use headwater_protocol::status::Role;
-use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
+use headwater_protocol::{CommitMode, Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, cli, until_new_rw};
+use headwater_tests::internal::{NodeExt, cli, shard, until_new_rw};
 
 use super::SHORT_TTL;
 use crate::fixtures::failover::append;
@@ -67,8 +67,7 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
     original.rw.start().await;
     original.ros[0].start().await;
     until_new_rw(&Vec::from_iter(original.nodes()), Epoch::new(1)).await;
-    let head =
-        original.client().await.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
+    let head = original.client().await.head(&shard("s"), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "one");
     until_new_rw(&[&copy, &ro], Epoch::NONE).await;
 }

@@ -10,7 +10,7 @@ use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, until_new_rw};
+use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, shard, until_new_rw};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 use tempfile::TempDir;
 
@@ -69,7 +69,7 @@ async fn an_ro_takes_over(cluster: &Cluster) {
 async fn one_takes_over(nodes: &[&Node]) {
     let (name, _) = until_new_rw(nodes, FIRST).await;
     let client = nodes.iter().find(|ro| ro.name() == name).unwrap().client(PATIENCE).await;
-    let head = client.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
+    let head = client.head(&shard("s"), Consistency::Strong).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "before");
     append(&client, "after").await;
 }
@@ -77,7 +77,7 @@ async fn one_takes_over(nodes: &[&Node]) {
 /// Starts a write that does not commit.
 async fn start_uncommitted_write(rw: &Node) {
     let client = rw.client(Duration::from_millis(500)).await;
-    client.append(&ShardName::new("other").unwrap(), "unacknowledged".into()).await.unwrap_err();
+    client.append(&shard("other"), "unacknowledged".into()).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 use headwater_client::ClientError;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
+use headwater_tests::internal::flags::FORMAT_2;
 use headwater_tests::internal::{ClusterExt, NodeExt, seqno, shard as name};
 
 use super::*;
@@ -126,7 +127,7 @@ async fn an_embedded_replica_copies_evicted_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_of_an_older_format_are_evicted_after_the_upgrade() {
-    let mut cluster = Cluster::start(&[("evict-above", "64KiB"), ("log-format-max", "2")], &[]).await;
+    let mut cluster = Cluster::start(&[("evict-above", "64KiB"), FORMAT_2], &[]).await;
     fill(&cluster, 0..200).await;
     cluster.rw.kill();
     assert!(files(&cluster.rw).is_empty());

@@ -1,7 +1,6 @@
 //! An RO whose log ends in an abandoned epoch meets a later RW, which fails before it has shipped anything (F12).
 
 use headwater_client::{Options, Promotion};
-use headwater_protocol::ShardName;
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
 use headwater_tests::internal::{ClusterExt, shard};
@@ -53,7 +52,7 @@ async fn fork() -> (Cluster, Vec<Gate>) {
     let before = cluster.rw.status().await.positions.appended;
     let nodes = vec![cluster.rw.address().to_owned()];
     let client = connect(Options { nodes, deadline: PATIENCE, ..Options::default() }).await;
-    let other = ShardName::new("other").unwrap();
+    let other = shard("other");
     tokio::select! {
         result = client.append(&other, "unacknowledged".into()) => panic!("no RO is up: {result:?}"),
         _ = cluster.rw.until("it has flushed another record", |rw| rw.positions.flushed > before) => {}

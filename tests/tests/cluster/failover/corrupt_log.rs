@@ -4,10 +4,10 @@ use std::fs;
 
 use headwater_client::Promotion;
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::{CommitMode, Epoch, ShardName};
+use headwater_protocol::{CommitMode, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::{NodeExt, shard};
 use headwater_tests::promotion::promote;
 
 use super::damage::{Damage, assert_recovers, crash, is_quarantined, three, write};
@@ -119,7 +119,7 @@ async fn f18_a_new_rw_that_cannot_feed_its_ros_steps_down() {
     let [rw, damaged, lagging] = three(&mut cluster);
     Damage::FlipBit.at_entry(damaged, 20);
     let client = rw.client(PATIENCE).await.with_commit(CommitMode::Flushed(2));
-    let other = ShardName::new("other").unwrap();
+    let other = shard("other");
     let is_pending = |ro: &NodeStatus| ro.positions.received > ro.positions.applied;
     tokio::select! {
         written = client.append(&other, "uncommitted".into()) => panic!("{written:?}"),

@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt;
 
 use headwater_client::{CommitMode, Lsn, Promotion};
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::flags::{HTTP, STATE_ONLY};
+use headwater_tests::internal::flags::{API, HTTP, STATE_ONLY};
 use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::*;
@@ -111,7 +111,7 @@ async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state(
 /// The last entry of each commit is removed, so the first feed lacks it. The WAL still has it.
 #[tokio::test(flavor = "multi_thread")]
 async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
-    let cluster = Cluster::start(&[HTTP, ("http-api", "on")], &[]).await;
+    let cluster = Cluster::start(&API, &[]).await;
     let (client, [kept, cut]) = (cluster.unrecorded_client().await, ["s/kept", "s/cut"].map(name));
     let mut lsns = Vec::new();
     // These fill more than one batch.

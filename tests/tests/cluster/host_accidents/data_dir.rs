@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use headwater_protocol::ShardName;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
+use headwater_tests::internal::shard;
 
 const EXIT_DISK_FAILED: i32 = 74;
 
@@ -22,7 +22,7 @@ async fn assert_exits(node: &mut Node, accident: fn(&Path)) {
 async fn assert_both_roles_exit(accident: fn(&Path)) {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
     let client = cluster.rw.client(PATIENCE).await;
-    let (_, lsn) = client.append(&ShardName::new("s").unwrap(), "entry".into()).await.unwrap();
+    let (_, lsn) = client.append(&shard("s"), "entry".into()).await.unwrap();
     cluster.rw.on_an_ros_disk(lsn).await;
     assert_exits(&mut cluster.ros[0], accident).await;
     assert_exits(&mut cluster.rw, accident).await;

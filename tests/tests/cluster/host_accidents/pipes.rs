@@ -7,10 +7,10 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use headwater_protocol::{Consistency, ShardName};
+use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
 use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{ClusterExt, NodeExt, http_get};
+use headwater_tests::internal::{ClusterExt, NodeExt, http_get, shard};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -59,7 +59,7 @@ async fn a_full_log_pipe_blocks_neither_replication_nor_sigterm() {
     let _reader = pipe.fill();
     let mut cluster = pipe.start_cluster().await;
     cluster.add_ro("tcp").await;
-    let shard = ShardName::new("s").unwrap();
+    let shard = shard("s");
     cluster.rw.client(PATIENCE).await.append(&shard, "entry".into()).await.unwrap();
     let head = cluster.ros[0].connect().await.head(&shard, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data, "entry");

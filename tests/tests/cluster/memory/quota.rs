@@ -3,7 +3,7 @@
 use headwater_protocol::status::ProblemKind::MemoryFull;
 use headwater_protocol::{Consistency, ErrorKind};
 use headwater_tests::internal::{
-    NodeExt, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
+    NodeExt, connect_sql, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
 };
 use tokio::task::JoinSet;
 
@@ -171,9 +171,11 @@ async fn open_sql_transactions_are_rejected_instead_of_aborting() {
     rw.limit_memory("rw-node", 'd', with_stacks(128));
     rw.set("pg-listen", "127.0.0.1:0").start().await;
 
-    let (data, mut open) = (vec![7_u8; 1 << 20], Vec::new());
+    let config = format!("postgres://me@{}/any", rw.pg_address().await).parse().unwrap();
+    let data = vec![7_u8; 1 << 20];
+    let mut open = Vec::new();
     for n in 0..160 {
-        let client = rw.sql().await;
+        let client = connect_sql(&config).await.unwrap();
         client.batch_execute("BEGIN").await.unwrap();
         match client.execute("INSERT INTO consensus VALUES ($1, 0, $2)", &[&n.to_string(), &data]).await {
             Ok(_) => open.push(client),

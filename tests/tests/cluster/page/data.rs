@@ -1,18 +1,17 @@
 //! The status page's data browser.
 
-use headwater_client::{Commit, Outcome};
+use headwater_client::Commit;
 use headwater_protocol::Seqno;
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node, free_port};
-use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::internal::flags::{HTTP, STATE_ONLY};
+use headwater_tests::internal::{NodeExt, committed, shard};
 use headwater_tests::promotion::hand_over;
 
 use super::{API, assert_fits_a_phone, page, until_headline, with_user};
 
 async fn commit(node: &Node, commit: Commit) {
-    let outcome = node.unrecorded_client().await.commit(&commit).await;
-    assert!(matches!(outcome, Ok(Outcome::Committed { .. })), "{outcome:?}");
+    committed(&node.unrecorded_client().await, commit).await;
 }
 
 /// Appends each name to the shard of that name.
@@ -173,7 +172,7 @@ async fn a_user_sees_only_its_prefix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_loads_nothing_until_opened_and_says_how_to_enable_the_api() {
-    let cluster = Cluster::start(&[("http-listen", "127.0.0.1:0")], &[]).await;
+    let cluster = Cluster::start(&[HTTP], &[]).await;
     let browser = &mut page(&cluster.rw).await;
     until_headline(browser, "All is well").await;
     // The browser logs each request that fails, as all to the API do here.

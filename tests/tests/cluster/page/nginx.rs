@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::API;
 
-/// Starts nginx in front of `nodes`, and returns its port. `scripts/install-deps --browser` installs it.
+/// Starts nginx in front of `nodes`, and returns its port.
 async fn nginx(dir: &Path, nodes: [&str; 3]) -> (Process, u16) {
     let (port, home) = (free_port(), dir.to_str().unwrap());
     let mut site = include_str!("../../../../deploy/nginx/headwater.conf")

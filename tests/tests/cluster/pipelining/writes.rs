@@ -1,7 +1,7 @@
 //! Writes that arrive together share a wait, and each still gets its own result when the disk fails them.
 
-use headwater_tests::internal::append_numbered;
 use headwater_tests::internal::threads::{Trace, named};
+use headwater_tests::internal::{append_numbered, shard};
 
 use super::*;
 use crate::fixtures::disk::small_disk;
@@ -11,7 +11,7 @@ const DATA: Bytes = Bytes::from_static(&[7; 1000]);
 /// Creates one shard under `prefix` for each deadline.
 async fn create(rw: &Node, prefix: &str, deadlines_ms: &[u32]) -> Pipeline {
     let requests = deadlines_ms.iter().enumerate().map(|(index, &deadline_ms)| {
-        let shard = ShardName::new(&format!("{prefix}/{index}")).unwrap();
+        let shard = shard(&format!("{prefix}/{index}"));
         (Request::CompareAndSet { shard, expected: None, data: DATA, commit: None }, deadline_ms)
     });
     Pipeline::send_requests(rw, requests).await

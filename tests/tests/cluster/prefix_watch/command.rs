@@ -36,7 +36,9 @@ async fn the_command_resumes_from_its_cursor_file() {
     let file = cluster.dir.path().join("cursor.json");
     fs::write(&file, serde_json::to_vec(&PrefixCursor::new("p")).unwrap()).unwrap();
     // Killed as soon as it has started.
-    assert_eq!(Watcher::start(&cluster, "").line()["event"], "complete");
+    let mut killed = Watcher::start(&cluster, "");
+    assert_eq!(killed.line()["event"], "complete");
+    killed.0.kill();
 
     // As an editor may save it.
     fs::write(&file, format!("\u{feff}{}", fs::read_to_string(&file).unwrap())).unwrap();

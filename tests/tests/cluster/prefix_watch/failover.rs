@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_client::{Client, CommitMode, Promotion};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, reader_at, shard as name};
+use headwater_tests::internal::{ClusterExt, NodeExt, committed, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;
@@ -60,8 +60,8 @@ async fn a_lagging_node_repeats_nothing_and_completes_no_earlier_state() {
     let mut cluster = Cluster::start(&[], &[]).await;
     let proxy = Proxy::start(cluster.rw.address()).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let on = |address| reader_at(address);
-    let (rw, ro) = (on(cluster.rw.address()).await, on(cluster.ros[0].address()).await);
+    let rw = cluster.rw.reader().await;
+    let ro = cluster.ros[0].reader().await;
     write_pairs(&rw.with_commit(CommitMode::Applied(1)), 1).await;
     proxy.set(Mode::Held);
     write_pairs(&rw, 1).await;

@@ -6,7 +6,7 @@ use std::{fs, process};
 use futures_util::FutureExt;
 use headwater_attach::{AttachError, open_link};
 use headwater_client::Promotion;
-use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, ShardName, blocking};
+use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, blocking};
 use headwater_harness::application::{PROGRAM, until_local};
 use headwater_protocol::Served;
 use headwater_protocol::replication::ReplicationPosition;
@@ -119,7 +119,7 @@ async fn async_and_blocking_reads_are_local() {
     assert!(threads::named(process::id(), &["rdma-events"]).is_empty(), "the events are the application's");
     // The fetch is one-sided.
     cluster.rw.pause();
-    replica.head(&ShardName::new("s").unwrap(), Consistency::Strong).await.unwrap();
+    replica.head(&shard("s"), Consistency::Strong).await.unwrap();
     cluster.rw.resume();
     assert_eq!((&*replica.status().transport, replica.status().remote_reads), ("verbs", 0));
     tokio::task::block_in_place(|| assert_local_from_threads(cluster.rw.options(), verbs));

@@ -3,7 +3,7 @@
 use headwater_client::{ChangeKind, Outcome, PrefixCursor, PrefixEvent, PrefixWatch, SnapshotReader};
 use headwater_embedded::Replica;
 use headwater_protocol::Lsn;
-use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::internal::flags::{FREQUENT_RETENTION, PG_LISTEN, STATE_ONLY};
 use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 use tokio_postgres::IsolationLevel;
@@ -120,7 +120,7 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
-    let cluster = Cluster::start(&[FREQUENT_RETENTION, ("pg-listen", "127.0.0.1:0")], &[]).await;
+    let cluster = Cluster::start(&[FREQUENT_RETENTION, PG_LISTEN], &[]).await;
     let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
     ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
     set(&client, policy("orders/")).await;

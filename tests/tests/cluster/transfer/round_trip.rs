@@ -5,6 +5,7 @@ use headwater_client::Seqno;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX_DEFAULT, SHARD_NAME_BYTES_MAX};
 use headwater_tests::cluster::Cluster;
 use headwater_tests::internal::NodeExt;
+use headwater_tests::internal::flags::PG_LISTEN;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -87,7 +88,7 @@ async fn empty_and_largest_entries_up_to_the_last_seqno() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_tables() {
-    let flags = [("pg-listen", "127.0.0.1:0")];
+    let flags = [PG_LISTEN];
     let source = Cluster::start(&flags, &[]).await;
     let columns = "(shard text, sequence_number bigint, data bytea, PRIMARY KEY (shard, sequence_number))";
     let client = source.rw.sql().await;
