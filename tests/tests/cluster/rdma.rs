@@ -2,8 +2,12 @@
 //!
 //! `scripts/test-in-soft-roce -p headwater-tests --test cluster rdma:: -- --ignored`
 
+mod causes;
 mod embedded;
 mod fabric;
+mod fallback;
+mod host;
+mod network;
 
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -20,6 +24,15 @@ use crate::fixtures::read_leases::{add_holder, assert_reads_without_fetch, grant
 
 fn is_by(transport: &str) -> impl Fn(&NodeStatus) -> bool {
     move |status| status.upstream.as_ref().is_some_and(|rw| rw.connected && rw.transport == transport)
+}
+
+/// The transport of each link that an RO has had, in order.
+fn links(ro: &Node) -> Vec<String> {
+    let log = ro.log();
+    let fields = log.lines().filter_map(|line| line.split_once("attached to the RW rw="));
+    let transports =
+        fields.filter_map(|(_, fields)| fields.split(' ').find_map(|it| it.strip_prefix("transport=")));
+    transports.map(Into::into).collect()
 }
 
 /// S1, W3, R1, E2, E3 by RDMA: strong reads on every node are checked against what was acknowledged, while the RW is killed
