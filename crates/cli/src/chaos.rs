@@ -32,6 +32,7 @@ mod options;
 mod prune;
 mod report;
 mod strace;
+mod switches;
 mod testbed;
 mod tls;
 mod verify;
@@ -315,6 +316,7 @@ impl Chaos {
         self.report_unexpected_exits();
         self.report.seconds = self.began.elapsed().as_secs_f64();
         self.report.without_writes_ms_max = self.history.longest_without_writes().as_millis() as u64;
+        self.report.transport_switches = self.transport_switches();
         (0..self.cluster.nodes.len()).for_each(|node| self.count_rebuilds(node));
     }
 

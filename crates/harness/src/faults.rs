@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `disruption` | kills and pauses nodes, and breaks the links between them |
 //! | `damage` | corrupts and removes files |
+//! | `transport` | keeps ROs off shared memory, and counts their switches of transport |
 //! | `availability` | decides whether a cluster must serve during its faults |
 //! | `liveness` | checks that it does |
 //! | `recovery` | ends the faults, and waits until the cluster is healthy |
@@ -18,6 +19,7 @@ pub(crate) mod damage;
 pub(crate) mod disruption;
 pub(crate) mod liveness;
 pub(crate) mod recovery;
+pub(crate) mod transport;
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -65,4 +65,5 @@ pub mod internal {
     pub use crate::faults::disruption::{Disruption, Link};
     pub use crate::faults::liveness::{Explanation, LivenessCheck};
     pub use crate::faults::recovery::{heal, heal_until_stable};
+    pub use crate::faults::transport::{HiddenSocket, TransportSwitches};
 }

@@ -80,6 +80,15 @@ fn chaos_with_read_leases_shows_nothing_stale() {
     assert!(report["lease_reads"].as_u64() > Some(0), "{report:#}");
 }
 
+/// The ROs hold read leases while they are on tcp, and lose them with that link.
+#[test]
+fn chaos_shows_nothing_stale_across_transport_switches() {
+    let only = "transport-switch,interrupted-transport-switch";
+    let report = run_briefly(&["--rounds", "1", "--pace-ms", "10", "--read-lease", "on", "--only", only]);
+    assert!(report["transport_switches"].as_u64() > Some(0), "{report:#}");
+    assert_eq!(report["faults"]["interrupted-transport-switch"], 1, "{report:#}");
+}
+
 /// During each fault, one application is dead, one is frozen and one runs.
 #[test]
 fn chaos_with_embedded_replicas_shows_nothing_stale() {

@@ -51,6 +51,10 @@ pub(super) enum Fault {
     FullDisk,
     /// Nodes are killed, restarted, paused and partitioned at random for a few seconds, without repairs
     Storm,
+    /// The ROs on shared memory restart with tcp, and switch back to shared memory under load
+    TransportSwitch,
+    /// Like transport-switch, but a node is killed, paused, cut off or promoted before or during the switch
+    InterruptedTransportSwitch,
     /// The RW restarts from an older snapshot of its disk
     RolledBackRw,
     /// An RO restarts from an older snapshot of its disk

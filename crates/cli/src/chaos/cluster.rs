@@ -268,15 +268,25 @@ impl Cluster {
     /// Restarts a node with a tcp link. Its next start uses its own transport again.
     pub(super) fn restart_with_tcp(&mut self, node: usize) {
         self.kill(node);
-        self.nodes[node].set("transport", "tcp");
+        self.spawn_with(node, "tcp");
+        self.forced_tcp[node] = true;
+    }
+
+    /// Starts a permanent node once with another value of `transport`.
+    pub(super) fn spawn_with(&mut self, node: usize, transport: &str) {
+        self.nodes[node].set("transport", transport);
         self.spawn(node);
         self.nodes[node].set("transport", TRANSPORTS[node]);
-        self.forced_tcp[node] = true;
+    }
+
+    /// Whether shared memory is a permanent node's own transport.
+    pub(super) fn prefers_shm(&self, node: usize) -> bool {
+        TRANSPORTS[node] == "shm"
     }
 
     /// Whether a permanent node attaches through shared memory.
     pub(super) fn uses_shm(&self, node: usize) -> bool {
-        TRANSPORTS[node] == "shm" && !self.forced_tcp[node]
+        self.prefers_shm(node) && !self.forced_tcp[node]
     }
 
     /// Starts the first node once as `rw-node`. Only `peers` keeps it from bootstrapping a second cluster.

@@ -43,6 +43,8 @@ impl Chaos {
             Fault::DamagedFile => self.with_files_of(ro, files::damage_one).await?,
             Fault::FullDisk => self.fill_disk().await?,
             Fault::Storm => self.storm(rw).await,
+            Fault::TransportSwitch => self.transport_switch(fault).await?,
+            Fault::InterruptedTransportSwitch => self.interrupted_transport_switch(fault).await?,
             Fault::RolledBackRw => self.accident(fault, Accident::RolledBackRw).await?,
             Fault::RolledBackRo => self.accident(fault, Accident::RolledBackRo).await?,
             Fault::ClonedRw => self.accident(fault, Accident::ClonedRw).await?,
@@ -87,7 +89,7 @@ impl Chaos {
     }
 
     /// Kills the nodes in a random order, and restarts them in another.
-    async fn restart(&mut self, nodes: &[usize]) {
+    pub(super) async fn restart(&mut self, nodes: &[usize]) {
         let mut nodes = nodes.to_vec();
         self.rng.shuffle(&mut nodes);
         Disruption::Kill(&nodes).inject(self);
@@ -100,7 +102,7 @@ impl Chaos {
         self.log(format!("{} restarted", self.names(&nodes)));
     }
 
-    async fn pause_and_resume(&mut self, node: usize) {
+    pub(super) async fn pause_and_resume(&mut self, node: usize) {
         Disruption::Pause(&[node]).inject(self);
         let waited = self.rest_around_a_lease().await;
         self.cluster.resume(node);
@@ -115,7 +117,7 @@ impl Chaos {
     }
 
     /// Cuts or stalls the connections to the RW for a while: those of the RO `only`, or else all that pass its proxy.
-    async fn cut(&mut self, rw: usize, only: Option<usize>) {
+    pub(super) async fn cut(&mut self, rw: usize, only: Option<usize>) {
         let pid = only.and_then(|ro| self.cluster.pid(ro));
         let recent = self.cluster.connections(rw).saturating_sub(1 + self.rng.usize(..6));
         let mode = match (pid, self.rng.u32(..3)) {
@@ -138,7 +140,7 @@ impl Chaos {
         self.log(format!("network restored after {waited:?}"));
     }
 
-    async fn switch_over(&mut self, ro: usize) {
+    pub(super) async fn switch_over(&mut self, ro: usize) {
         let to = self.rng.bool().then(|| self.name(ro));
         let promotion = Promotion { to, in_order: true, ..Promotion::default() };
         self.promote(&promotion).await;
@@ -176,7 +178,7 @@ impl Chaos {
     }
 
     /// Pauses the RW, promotes another node, and resumes the superseded RW.
-    async fn forced_promotion(&mut self, rw: usize) {
+    pub(super) async fn forced_promotion(&mut self, rw: usize) {
         Disruption::Pause(&[rw]).inject(self);
         self.rest(0..300).await;
         // If commits wait for ROs, the promotion also succeeds without `force`.

@@ -56,6 +56,8 @@ pub(super) struct Report {
     pub(super) promotions_refused: u64,
     /// With etcd: the epochs after the first that no successful command started.
     pub(super) elections: u64,
+    /// How often an RO replaced a working tcp link with a faster one.
+    pub(super) transport_switches: u64,
     /// Nodes that were killed at the chosen file operation.
     pub(super) file_operation_kills: u64,
     /// Acknowledged writes that are not there at the end.
@@ -147,6 +149,7 @@ impl Report {
             switchovers: 0,
             promotions_refused: 0,
             elections: 0,
+            transport_switches: 0,
             file_operation_kills: 0,
             lost_writes: 0,
             stale_strong_reads: 0,
@@ -250,6 +253,7 @@ impl Report {
         let mut text = format!(
             "\n{} in {:.0} s (seed {}, {}), {elections}{}, {}, {} refused\n\
              faults: {kinds}\n\
+             transport switches: {}\n\
              writes: {committed} committed, {mismatched} mismatched, {unknown} unknown, {refused} refused; longest write pause {} ms\n\
              reads: {strong_reads} strong{by_lease}, {weak_reads} eventual\n\
              of these, over HTTP: {}\n\
@@ -263,6 +267,7 @@ impl Report {
             units::of(self.promotions, "promotion", "promotions"),
             units::of(self.switchovers, "switchover", "switchovers"),
             self.promotions_refused,
+            self.transport_switches,
             self.without_writes_ms_max,
             self.endpoints.http.summary(),
             self.endpoints.sql.summary(),
