@@ -45,6 +45,8 @@ mod establish;
 mod endpoint;
 mod events;
 mod handshake;
+#[doc(hidden)]
+pub mod internal;
 mod inventory;
 mod post;
 mod queue;

@@ -1,6 +1,8 @@
 //! A stub of the verbs transport, for builds without the feature `verbs`. It reports RDMA as unavailable.
 
 mod device_info;
+#[doc(hidden)]
+pub mod internal;
 mod inventory;
 mod timeouts;
 

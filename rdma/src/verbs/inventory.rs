@@ -135,6 +135,12 @@ impl Inventory {
     }
 }
 
+/// The active MTU, in bytes, of the port that has the address `ip`.
+pub fn mtu_of(inventory: &Inventory, ip: IpAddr) -> Option<u32> {
+    let address = inventory.bound.iter().find(|address| address.ip == ip.to_canonical())?;
+    inventory.port(address).map(|port| port.mtu)
+}
+
 /// Whether another host can use `ip`. A link-local IPv6 address needs a scope, which is valid on one host only.
 pub(super) fn is_reachable(ip: IpAddr) -> bool {
     !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
