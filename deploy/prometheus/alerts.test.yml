@@ -88,6 +88,18 @@ tests:
         eval_time: 12m
         exp_samples: [{ labels: '{instance="slow"}', value: 1 }]
 
+  - name: RDMA stays unused or keeps failing; one short fallback does not alert
+    interval: 1m
+    input_series:
+      - { series: 'headwater_problem{instance="flapping", problem="rdma-unused"}', values: 1x3 0 1x3 0 1x3 0 1x3 0 1x3 }
+      - { series: 'headwater_problem{instance="once", problem="rdma-unused"}', values: 0x12 1x2 0x8 }
+      - { series: 'headwater_embedded_rdma_fallbacks{instance="rw", cause="mtu"}', values: 2x24 }
+      - { series: 'headwater_embedded_rdma_fallbacks{instance="rw", cause="address"}', values: 0x24 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"Headwater.*RdmaUnused", alertstate="firing"})
+        eval_time: 22m
+        exp_samples: [{ labels: '{instance="flapping"}', value: 1 }, { labels: '{instance="rw"}', value: 1 }]
+
   - name: read leases are lost repeatedly; a single loss does not alert
     interval: 1m
     input_series:

@@ -325,6 +325,26 @@ groups:
           description: Check this RO's link, and the RW's version and `read_lease_duration`.
           runbook: docs/operations/monitoring.md#read-leases
 
+      # Averaged, because a link that keeps failing clears the problem briefly at each switch.
+      - alert: HeadwaterRdmaUnused
+        expr: avg_over_time(headwater_problem{problem="rdma-unused"}[10m]) > 0.5
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          problem: rdma-unused
+          summary: '{{ $labels.instance }}: An RO cannot use RDMA'
+          description: Fix the reported cause, and the RO switches by itself. If RDMA is not wanted, set `rdma` to off.
+          runbook: docs/operations/rdma.md#when-rdma-is-not-used
+
+      - alert: HeadwaterEmbeddedRdmaUnused
+        expr: avg_over_time(headwater_embedded_rdma_fallbacks[10m]) > 0.5
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: '{{ $labels.instance }}: Embedded replicas cannot use RDMA ({{ $labels.cause }})'
+          description: Fix the cause, and the replicas switch by themselves. Their status has the details.
+          runbook: docs/operations/rdma.md#when-rdma-is-not-used
+
       - alert: HeadwaterOverloaded
         expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
         for: 5m

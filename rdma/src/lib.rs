@@ -107,6 +107,7 @@ mod error;
 mod closing;
 mod announce;
 mod poller;
+mod proof;
 mod read_many;
 mod transfer;
 pub mod shm;
@@ -140,6 +141,12 @@ pub use transfer::{LinkStats, Source, Transfer, TransferId};
 #[allow(deprecated)]
 #[cfg(not(headwater_loom))]
 pub use crate::compat::Why;
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::proof::{PROOF_WORDS, ProofError, Stage, proof_export, prove};
+}
 
 /// A step of [`Link::post`].
 #[derive(Clone, Copy, Debug)]

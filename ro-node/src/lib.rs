@@ -24,7 +24,7 @@
 //! | `handshake`, on demand | Opens a link for the follower. | The network |
 //! | `keep-alive`, on demand | Sends heartbeats while the follower persists an attach over tcp. | A timer |
 //! | `wal-copy` | Flushes the received log. | Its queue |
-//! | `transport-probe`, on demand | Probes for a better transport. | The network |
+//! | `transport-trial`, on demand | Proves a link over a better transport. | The network |
 //!
 //! The overview of `headwater-rw-node` lists the threads that both roles have.
 

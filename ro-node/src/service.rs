@@ -232,7 +232,8 @@ impl Ro {
         let committed = Lsn::new(state.positions.committed.load(Ordering::Relaxed));
         // The highest commit LSN known here, from log shipping or from a fetched timestamp.
         let visible = upstream.as_ref().map_or(committed, |upstream| upstream.known().max(committed));
-        let health = self.health();
+        let mut health = self.health();
+        health.rdma_fallback = info.rdma_fallback.map(|cause| cause.name().into());
         let mut status = NodeStatus {
             node: self.node,
             role: Role::Ro,

@@ -14,6 +14,7 @@ use headwater_node::{Counters, Stop, Timer};
 use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::internal::Absence;
+use headwater_protocol::internal::RdmaFallback;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
@@ -86,6 +87,8 @@ pub(crate) struct LinkInfo {
     pub(crate) commit: Option<CommitMode>,
     /// Why the node is detached, or does not use a better transport.
     pub(crate) why: String,
+    /// Set while the node is attached over tcp, although it could use RDMA.
+    pub(crate) rdma_fallback: Option<RdmaFallback>,
 }
 
 impl State {
@@ -127,6 +130,7 @@ impl State {
                 rw_address,
                 commit: None,
                 why: "not attached yet".into(),
+                rdma_fallback: None,
             }),
             counters: Arc::default(),
             timer,

@@ -100,7 +100,7 @@ use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::membership::members::Members;
 use crate::membership::{floor, reconciler};
-use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, SecondConnection};
+use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, SecondConnection, StandbyLinks};
 use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
@@ -221,7 +221,9 @@ pub fn run_epoch(
         stop: stop.clone(),
         closing: closing.clone(),
         pending_links,
+        standby: StandbyLinks::default(),
         verbs,
+        is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
         rdma_tos: host_settings(host).rdma_tos,
         busy_poll: host_settings(host).busy_poll.unwrap_or_default(),
         members,
@@ -275,6 +277,7 @@ pub fn run_epoch(
     if let Some(key) = floor_key {
         host.control().block_on(floor::record_end(&*key, &wal, acknowledged, next_commit.is_none()));
     }
+    attacher.standby.close_all();
     attacher.verbs.shut_down();
     if let Some(thread) = shm_thread {
         stop_shm_listener(thread, &socket);

@@ -1,34 +1,57 @@
-//! Checks whether shared memory or RDMA can reach the RW.
+//! Checks whether shared memory or RDMA can reach the RW, and finds the routes to try.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
+use headwater_protocol::internal::RdmaFallback;
 use headwater_protocol::replication::{Transport, Welcome};
-use headwater_rdma::shm;
-use headwater_rdma::verbs::{self, Route};
+use headwater_rdma::verbs::internal::{inventory, resolve_route, why_unusable_here};
+use headwater_rdma::verbs::{self, Inventory, Route};
+use headwater_rdma::{LinkError, shm};
 use thiserror::Error;
 
 use crate::Peer;
 use crate::error::AttachError;
+use crate::fault::RdmaFault;
+use crate::handshake::Handshake;
 
 /// The timeout for resolving an RDMA route to one address.
 const ROUTE_MAX: Duration = Duration::from_secs(2);
 
-/// The timeout for all of the RW's addresses together.
-const ROUTES_MAX: Duration = Duration::from_secs(6);
-
 /// Why a transport cannot be used.
 #[derive(Debug, Error)]
-pub(crate) enum Unavailable {
-    /// It cannot work with this RW, so the RO does not probe it later.
+pub enum Unavailable {
+    /// It cannot work with this RW, so the replica does not try it later.
     #[error("{1}")]
     Unsupported(Transport, String),
-    /// One side lacks a device or address, which an operator can add.
+    /// One side lacks a device, which an operator can add.
     #[error("{1}")]
     NotConfigured(Transport, String),
+    /// One side has an RDMA device, but no address to use.
+    #[error("{0}")]
+    NoAddress(RdmaFault),
+    /// Both sides have RDMA addresses, but no link between them works.
+    #[error("{fault}")]
+    Broken {
+        /// The RW's address.
+        rw: String,
+        /// The cause.
+        fault: RdmaFault,
+    },
     /// Both sides support it, but this attempt failed.
     #[error(transparent)]
     Failed(#[from] AttachError),
+}
+
+impl Unavailable {
+    /// The cause, if both hosts are meant to use RDMA.
+    pub fn fallback(&self) -> Option<RdmaFallback> {
+        match self {
+            Unavailable::NoAddress(fault) | Unavailable::Broken { fault, .. } => Some(fault.cause),
+            Unavailable::Unsupported(..) | Unavailable::NotConfigured(..) | Unavailable::Failed(_) => None,
+        }
+    }
 }
 
 impl From<Unavailable> for AttachError {
@@ -36,6 +59,14 @@ impl From<Unavailable> for AttachError {
         match failure {
             Unavailable::Unsupported(transport, why) | Unavailable::NotConfigured(transport, why) => {
                 AttachError::NotToBeHad { transport: name(transport), why }
+            }
+            Unavailable::NoAddress(fault) => {
+                AttachError::NotToBeHad { transport: name(Transport::Verbs), why: fault.to_string() }
+            }
+            Unavailable::Broken { rw, fault } => {
+                let source =
+                    LinkError::Io { doing: "use RDMA", source: Arc::new(std::io::Error::other(fault)) };
+                AttachError::Link { address: rw, source }
             }
             Unavailable::Failed(error) => error,
         }
@@ -53,39 +84,74 @@ pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Unavailable> {
     welcome.shm_socket.as_deref().ok_or_else(|| unsupported("the RW does not offer it".into()))
 }
 
-/// A route to one of the RW's RDMA addresses, or why there is none.
-pub(crate) fn route(peer: &Peer, welcome: &Welcome, tos: Option<u8>) -> Result<Route, Unavailable> {
-    let not_configured = |why: String| Unavailable::NotConfigured(Transport::Verbs, why);
-    if peer.hello.is_embedded() && peer.rdma_device().is_ok() && !welcome.verbs.is_empty() {
-        verbs::protect_from_forks();
-    }
-    let inventory = verbs::discover().map_err(|unavailable| not_configured(unavailable.to_string()))?;
-    let device = peer.rdma_device().map_err(not_configured)?;
-    // The address by which this node knows the RW indicates the network that the operator meant.
-    let preferred = peer.rw.parse().map(|rw: SocketAddr| rw.ip()).ok();
-    let routes = inventory.routes(device, &welcome.verbs, preferred);
-    let routes = routes.map_err(|unavailable| not_configured(unavailable.to_string()))?;
-    let mut failure = not_configured(match welcome.verbs.first() {
-        None => no_offer(welcome),
-        Some(offered) => format!("this node has no RDMA address of the same IP version as {}", offered.ip()),
-    });
-    let deadline = Instant::now() + ROUTES_MAX;
-    for (to, from) in routes {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            break;
-        }
-        match verbs::route_with_tos(to, from, tos, ROUTE_MAX.min(left)) {
-            Ok(route) if peer.hello.is_embedded() => return Ok(route.embedded()),
-            Ok(route) => return Ok(route),
-            Err(error) => failure = AttachError::link(&to.to_string())(error).into(),
-        }
-    }
-    Err(failure)
+/// One way to the RW over RDMA.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Path {
+    pub(crate) to: SocketAddr,
+    from: Option<IpAddr>,
+    /// The MTU of the RW's port, if the RW has reported it.
+    mtu: Option<u32>,
 }
 
-pub(crate) fn no_offer(welcome: &Welcome) -> String {
-    format!("the RW offers no RDMA address: {}", welcome.no_verbs)
+impl Path {
+    pub(crate) fn resolve(self, peer: &Peer, tos: Option<u8>) -> Result<Route, RdmaFault> {
+        let route = resolve_route(self.to, self.from, tos, self.mtu, ROUTE_MAX)
+            .map_err(|error| RdmaFault::of_route(&error))?;
+        Ok(if peer.hello.is_embedded() { route.embedded() } else { route })
+    }
+}
+
+/// Fails if this process cannot use verbs, whatever the RW offers. Sends no packet.
+fn check_own_rdma(peer: &Peer) -> Result<(), Unavailable> {
+    let unsupported = |why: String| Unavailable::Unsupported(Transport::Verbs, why);
+    peer.rdma_device().map_err(unsupported)?;
+    why_unusable_here().map_or(Ok(()), |why| Err(unsupported(why.into())))
+}
+
+/// Fails if this host has no RDMA device to use, so that it need not contact the RW.
+pub(crate) fn check_own_device(peer: &Peer) -> Result<(), Unavailable> {
+    check_own_rdma(peer)?;
+    match inventory() {
+        Err(unavailable) if RdmaFault::of_host(&unavailable).is_none() => {
+            Err(Unavailable::NotConfigured(Transport::Verbs, unavailable.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The paths to the RW's RDMA addresses, best first. Never empty. Sends no packet.
+pub(crate) fn paths<S>(peer: &Peer, handshake: &Handshake<S>) -> Result<Vec<Path>, Unavailable> {
+    check_own_rdma(peer)?;
+    let offered = &handshake.welcome.verbs;
+    if peer.hello.is_embedded() && !offered.is_empty() {
+        verbs::protect_from_forks();
+    }
+    // An older RW does not say whether it has a device, unless it offers an address.
+    let rw_has_rdma = handshake.fabric.is_some() || !offered.is_empty();
+    let unusable = |unavailable: &verbs::Unavailable| match RdmaFault::of_host(unavailable) {
+        Some(fault) if rw_has_rdma => Unavailable::NoAddress(fault),
+        _ if matches!(unavailable, verbs::Unavailable::NotBuilt) => {
+            Unavailable::Unsupported(Transport::Verbs, unavailable.to_string())
+        }
+        _ => Unavailable::NotConfigured(Transport::Verbs, unavailable.to_string()),
+    };
+    let inventory: Arc<Inventory> = inventory().map_err(|unavailable| unusable(&unavailable))?;
+    // The address by which this node knows the RW indicates the network that the operator meant.
+    let preferred = peer.rw.parse().map(|rw: SocketAddr| rw.ip()).ok();
+    let routes = inventory.routes(peer.rdma_device().unwrap_or(None), offered, preferred);
+    let routes = routes.map_err(|unavailable| unusable(&unavailable))?;
+    if routes.is_empty() {
+        let detail = match offered.first() {
+            None => format!("the RW offers no RDMA address: {}", handshake.welcome.no_verbs),
+            Some(first) => format!("this node has no RDMA address of the same IP version as {}", first.ip()),
+        };
+        return Err(match rw_has_rdma {
+            true => Unavailable::NoAddress(RdmaFault { cause: RdmaFallback::Address, detail }),
+            false => Unavailable::NotConfigured(Transport::Verbs, detail),
+        });
+    }
+    let mtu = |to: SocketAddr| handshake.fabric.as_ref()?.mtus.get(&to.ip()).copied();
+    Ok(routes.into_iter().map(|(to, from)| Path { to, from, mtu: mtu(to) }).collect())
 }
 
 pub(crate) fn name(transport: Transport) -> &'static str {

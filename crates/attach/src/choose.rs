@@ -1,22 +1,22 @@
 //! Transport selection: the best that both sides support, or the configured one.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::regions::{log, region};
-use headwater_protocol::replication::{
-    Attach, ReplicationPosition, SILENT_LEASES, STEP_MAX, ToRw, Transport, Welcome,
-};
-use headwater_rdma::verbs::{self, Side};
-use headwater_rdma::{Access, Export, Link, Region, shm, tcp};
+use headwater_protocol::internal::WithStandby;
+use headwater_protocol::regions::region;
+use headwater_protocol::replication::{Attach, ReplicationPosition, ToRw, Transport, Welcome};
+use headwater_rdma::{Link, Region};
+use headwater_security::Wire;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use crate::Peer;
-use crate::availability::{Unavailable, name, no_offer, route, shm_socket};
+use crate::availability::{Unavailable, name, paths};
 use crate::error::AttachError;
-use crate::handshake::{Handshake, connect_tcp, connect_unix, join};
-use crate::probe::probe_with_tos;
+use crate::handshake::{Handshake, connect_tcp};
+use crate::link::{LinkRequest, Opened};
+use crate::standby::{StandbyLink, Trial};
 
 /// The transport that an RO is configured to use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,142 +51,149 @@ pub struct Attached {
 /// A better transport that was unavailable, but may become available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PreferredTransport {
-    transport: Transport,
-    tos: Option<u8>,
+    pub(crate) transport: Transport,
+    pub(crate) tos: Option<u8>,
 }
 
-impl PreferredTransport {
-    /// Probes the transport. Takes at most a few seconds.
-    ///
-    /// The device's state would not show a network failure, and switching without a probe would interrupt
-    /// strong reads at every attempt.
-    pub fn is_available(self, peer: &Peer) -> bool {
-        // A node without a device need not contact the RW.
-        if self.transport == Transport::Verbs && verbs::devices().is_err() {
-            return false;
-        }
-        let Ok(link) = probe_with_tos(peer, self.transport, self.tos) else { return false };
-        futures_executor::block_on(link.read(region::PROBE, headwater_rdma::BELL_WORDS)).is_ok()
-    }
+/// Opens and proves a standby link over a better transport.
+pub fn prove_preferred(
+    peer: &Peer,
+    preferred: PreferredTransport,
+    is_cancelled: &dyn Fn() -> bool,
+) -> Result<StandbyLink, Unavailable> {
+    Trial { peer, tos: preferred.tos, has_ring: true, is_cancelled }.prove(preferred.transport)
+}
+
+/// The transport of `preferred`.
+pub fn transport_of(preferred: PreferredTransport) -> Transport {
+    preferred.transport
 }
 
 /// Makes one attempt to attach to the RW. The result has the extensions of the RW's welcome.
 ///
-/// `tos` is the type of service for a verbs link and its probes.
-pub fn open_link(
+/// It uses `standby` if that still works. Otherwise `auto` takes shm or tcp, and never waits for RDMA (S6). `tos` is the
+/// type of service for verbs links.
+pub fn attach_to_rw(
     peer: &Peer,
     position: impl Into<WithFormats<ReplicationPosition>>,
     choice: Choice,
     tos: Option<u8>,
+    standby: Option<StandbyLink>,
 ) -> Result<WithFormats<Attached>, AttachError> {
-    let position = &position.into();
+    let mut attempt = Attempt { peer, position: position.into(), tos, why: Vec::new(), better: Vec::new() };
     let first = connect_tcp(peer)?;
-    let (mut why, mut better) = (Vec::new(), Vec::new());
-    let wanted: &[Transport] = match choice {
-        Choice::Auto => &[Transport::Shm, Transport::Verbs],
-        Choice::Shm => &[Transport::Shm],
-        Choice::Verbs => &[Transport::Verbs],
-        Choice::Tcp => &[],
-    };
-    for transport in wanted {
-        let tried = match transport {
-            Transport::Shm => attach_shm(peer, &first.welcome, position),
-            _ => attach_verbs(peer, &first.welcome, position, tos, &why.join("; ")),
-        };
-        match tried {
-            Ok((link, log_region, welcome, extensions, keeps)) => {
-                return Ok(extensions.with(Attached {
-                    link,
-                    log_region,
-                    welcome,
-                    keeps,
-                    why: why.join("; "),
-                    better,
-                }));
-            }
-            // The RW rejected this node, for example for its history or cluster id. No transport changes that.
-            Err(Unavailable::Failed(error @ AttachError::Refused { .. })) => return Err(error),
-            Err(error) if choice != Choice::Auto => return Err(error.into()),
-            Err(error) => {
-                if !matches!(error, Unavailable::Unsupported(..)) {
-                    better.push(PreferredTransport { transport: *transport, tos });
-                }
-                why.push(format!("no {}: {error}", name(*transport)));
-            }
+    let opened = match choice {
+        Choice::Auto => attempt.best(first, standby)?,
+        Choice::Shm => attempt.request(Transport::Shm).over_shm(peer, &first.into_welcome())?,
+        Choice::Verbs => {
+            let trial = Trial { peer, tos, has_ring: true, is_cancelled: &|| false };
+            let standby = trial.prove_after(first, Transport::Verbs)?;
+            attempt.over_standby(connect_tcp(peer)?, standby)?
         }
-    }
-    if choice == Choice::Tcp {
-        why.push("tcp was asked for".into());
-    }
-    let why = why.join("; ");
-    // The RW may have timed the first connection out while the other transports were tried.
-    let mut handshake = if better.is_empty() { first } else { connect_tcp(peer)? };
-    let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
-    let (token, keeps) = handshake.request_link(attach_request(Transport::Tcp, position, &why))?;
-    let Handshake { address, stream, welcome, extensions } = handshake;
-    let second = join(peer, token)?;
-    let silence_max = welcome.lease() * SILENT_LEASES;
-    let link =
-        tcp::link_on_demand(second, stream, exports, silence_max).map_err(AttachError::io(&address))?;
-    Ok(extensions.with(Attached { link, log_region, welcome, keeps, why, better }))
+        Choice::Tcp => {
+            attempt.why.push("tcp was asked for".into());
+            attempt.request(Transport::Tcp).over_tcp(peer, first)?
+        }
+    };
+    let log_region = opened.region(region::LOG).expect("a link for an attach has a ring buffer").clone();
+    let Opened { link, welcome, keeps, .. } = opened;
+    let extensions = welcome.with(());
+    let why = attempt.why.join("; ");
+    Ok(extensions.with(Attached {
+        link,
+        log_region,
+        welcome: welcome.value,
+        keeps,
+        why,
+        better: attempt.better,
+    }))
 }
 
-type Established = (Arc<dyn Link>, Arc<Region>, Welcome, WithFormats<()>, bool);
-
-fn attach_shm(
-    peer: &Peer,
-    welcome: &Welcome,
-    position: &WithFormats<ReplicationPosition>,
-) -> Result<Established, Unavailable> {
-    let socket = shm_socket(welcome)?;
-    if peer.hello.is_embedded() {
-        let mut handshake = connect_tcp(peer)?;
-        let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
-        let (stream, keeps) = handshake.request_shm(attach_request(Transport::Shm, position, ""))?;
-        let link = shm::link(stream, exports, STEP_MAX).map_err(AttachError::link(&peer.rw))?;
-        return Ok((link, log_region, handshake.welcome, handshake.extensions, keeps));
-    }
-    let mut handshake = connect_unix(socket, peer)?;
-    let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
-    let (_, keeps) = handshake.request_link(attach_request(Transport::Shm, position, ""))?;
-    let link = shm::link(handshake.stream, exports, STEP_MAX).map_err(AttachError::link(socket))?;
-    Ok((link, log_region, handshake.welcome, handshake.extensions, keeps))
-}
-
-fn attach_verbs(
-    peer: &Peer,
-    welcome: &Welcome,
-    position: &WithFormats<ReplicationPosition>,
+/// One attempt to attach, with the transports that it has passed over.
+struct Attempt<'a> {
+    peer: &'a Peer,
+    position: WithFormats<ReplicationPosition>,
     tos: Option<u8>,
-    why: &str,
-) -> Result<Established, Unavailable> {
-    let route = route(peer, welcome, tos)?;
-    let mut handshake = connect_tcp(peer)?;
-    if handshake.welcome.verbs.is_empty() {
-        return Err(Unavailable::NotConfigured(Transport::Verbs, no_offer(&handshake.welcome)));
+    why: Vec<String>,
+    better: Vec<PreferredTransport>,
+}
+
+impl Attempt<'_> {
+    fn best(&mut self, first: Handshake<Wire>, standby: Option<StandbyLink>) -> Result<Opened, AttachError> {
+        let (over_shm, over_verbs) = match standby {
+            Some(standby) if standby.transport == Transport::Shm => (Some(standby), None),
+            standby => (None, standby),
+        };
+        let mut unused = None;
+        let shm = match over_shm {
+            Some(standby) => self.over_standby(first, standby),
+            None => self.request(Transport::Shm).over_shm(self.peer, &unused.insert(first).welcome),
+        };
+        match shm {
+            Ok(opened) => return Ok(opened),
+            Err(error) => self.pass_over(Transport::Shm, error)?,
+        }
+        // The RW may have timed the first connection out while shm was tried.
+        let mut handshake =
+            unused.filter(|_| self.better.is_empty()).map_or_else(|| connect_tcp(self.peer), Ok)?;
+        let error = match over_verbs {
+            Some(standby) => match self.over_standby(handshake, standby) {
+                Ok(opened) => return Ok(opened),
+                Err(error) => {
+                    warn!(%error, "cannot attach with the proven RDMA link");
+                    handshake = connect_tcp(self.peer)?;
+                    error
+                }
+            },
+            None => paths(self.peer, &handshake).err().unwrap_or_else(|| {
+                Unavailable::NotConfigured(Transport::Verbs, "no RDMA link has been proven yet".into())
+            }),
+        };
+        self.pass_over(Transport::Verbs, error)?;
+        self.request(Transport::Tcp).over_tcp(self.peer, handshake)
     }
-    let (log_region, exports) = create_log_region(peer, &handshake.welcome)?;
-    let (token, keeps) = handshake.request_link(attach_request(Transport::Verbs, position, why))?;
-    let lease = handshake.welcome.lease();
-    let side = Side::Connecting(route, token.into_bytes());
-    let link = verbs::link_with_lease(side, handshake.stream, exports, lease * SILENT_LEASES, lease)
-        .map_err(AttachError::link(&handshake.address))?;
-    Ok((link, log_region, handshake.welcome, handshake.extensions, keeps))
-}
 
-fn attach_request(
-    transport: Transport,
-    position: &WithFormats<ReplicationPosition>,
-    why: &str,
-) -> WithFormats<ToRw> {
-    position.with(ToRw::Attach(Attach { stand: position.value, transport, why: why.into() }))
-}
+    /// Records why `transport` is not used. Fails if no other transport can succeed.
+    fn pass_over(&mut self, transport: Transport, error: Unavailable) -> Result<(), AttachError> {
+        match error {
+            // The RW rejected this node, for example for its history or cluster id.
+            Unavailable::Failed(error @ AttachError::Refused { .. }) => return Err(error),
+            Unavailable::Unsupported(..) => {}
+            _ => self.better.push(PreferredTransport { transport, tos: self.tos }),
+        }
+        self.why.push(format!("no {}: {error}", name(transport)));
+        Ok(())
+    }
 
-fn create_log_region(peer: &Peer, welcome: &Welcome) -> Result<(Arc<Region>, Vec<Export>), AttachError> {
-    let words = log::RING + (welcome.ring_bytes / 8) as usize;
-    let log_region = Region::create_with("headwater-ring", words, !peer.hello.is_embedded())?;
-    log_region.set_bulk_area(log::RING);
-    log_region.words()[log::AWAITED].store(log::UNORDERED | log::READ_LEASES, Ordering::Release);
-    let export = Export { id: region::LOG, region: log_region.clone(), access: Access::Write };
-    Ok((log_region, vec![export]))
+    fn over_standby(
+        &self,
+        mut handshake: Handshake<Wire>,
+        standby: StandbyLink,
+    ) -> Result<Opened, Unavailable> {
+        let StandbyLink { opened, transport, path, can_attach } = standby;
+        let mut request = self.request(transport);
+        // Invariant: the ring buffer is exported only to the RW of this handshake, and only in its epoch (E3).
+        let is_same_rw = opened.welcome.value.epoch() == handshake.welcome.epoch()
+            && opened.welcome.value.node == handshake.welcome.node;
+        if !is_same_rw {
+            let source = std::io::Error::other("the RW has changed since the link was proven");
+            return Err(AttachError::io(&self.peer.rw)(source).into());
+        }
+        if !can_attach {
+            // Releases the locked memory first.
+            drop(opened);
+            let Some(path) = path else { return request.over_shm(self.peer, &handshake.into_welcome()) };
+            let broken = |fault| Unavailable::Broken { rw: self.peer.rw.clone(), fault };
+            let route = path.resolve(self.peer, self.tos).map_err(broken)?;
+            return Ok(request.over_verbs(self.peer, handshake, route)?);
+        }
+        request.message.value.link = Some(opened.token);
+        let (_, keeps) = handshake.request_link(&request.message)?;
+        Ok(Opened { welcome: handshake.extensions.with(handshake.welcome), keeps, ..opened })
+    }
+
+    fn request(&self, transport: Transport) -> LinkRequest {
+        let attach = Attach { stand: self.position.value, transport, why: self.why.join("; ") };
+        LinkRequest { message: self.position.with(WithStandby::from(ToRw::Attach(attach))), has_ring: true }
+    }
 }

@@ -1,6 +1,5 @@
 //! The steps of the handshake that only an embedded replica takes (`headwater_protocol::embedded`).
 
-use std::io::Write;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
@@ -21,17 +20,10 @@ pub fn request_copy(peer: &Peer, selection: &Selection) -> Result<(Welcome, Last
 }
 
 impl Handshake<Wire> {
-    /// Requests a shared memory link, and returns the socket on which to open it.
-    pub(crate) fn request_shm(
-        &mut self,
-        request: impl serde::Serialize,
-    ) -> Result<(UnixStream, bool), Unavailable> {
+    /// Connects to the socket on which this handshake can continue over shared memory.
+    pub(crate) fn connect_shm(&self) -> Result<UnixStream, Unavailable> {
         let address = SocketAddr::from_abstract_name(shm_socket(&self.welcome)?);
-        let mut stream = address
-            .and_then(|address| UnixStream::connect_addr(&address))
-            .map_err(AttachError::io("the RW's shared memory socket"))?;
-        let (token, keeps) = self.request_link(request)?;
-        stream.write_all(token.as_bytes()).map_err(AttachError::io(&self.address))?;
-        Ok((stream, keeps))
+        let stream = address.and_then(|address| UnixStream::connect_addr(&address));
+        Ok(stream.map_err(AttachError::io("the RW's shared memory socket"))?)
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use headwater_protocol::Epoch;
 use headwater_protocol::formats::{FIRST, Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
+use headwater_protocol::internal::{Fabric, WithStandby};
 use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
 use headwater_resolver::resolve_blocking;
 use headwater_security::{Identity, Wire, negotiate_blocking};
@@ -29,6 +30,7 @@ pub(crate) struct Handshake<S> {
     pub(crate) welcome: Welcome,
     /// What came with the member list in `welcome`.
     pub(crate) extensions: WithFormats<()>,
+    pub(crate) fabric: Option<Fabric>,
 }
 
 impl<S: Read + Write> Handshake<S> {
@@ -41,7 +43,8 @@ impl<S: Read + Write> Handshake<S> {
         let request = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
         let response = exchange(&mut stream, address, &request)?;
         let extensions = response.with(());
-        match response.value {
+        let WithStandby { value: response, fabric, .. } = response.value;
+        match response {
             ToRo::Welcome(_) if hello.is_embedded() && extensions.formats.of(hello.node) == FIRST => {
                 Err(AttachError::Refused {
                     address: address.to_owned(),
@@ -57,9 +60,13 @@ impl<S: Read + Write> Handshake<S> {
                     None if epoch < at_least => {
                         Err(AttachError::Deposed { address: address.to_owned(), epoch, at_least })
                     }
-                    None => {
-                        Ok(Handshake { address: address.to_owned(), stream, welcome: *welcome, extensions })
-                    }
+                    None => Ok(Handshake {
+                        address: address.to_owned(),
+                        stream,
+                        welcome: *welcome,
+                        extensions,
+                        fabric,
+                    }),
                     Some(what) => Err(AttachError::Nonsense { address: address.to_owned(), what }),
                 }
             }
@@ -67,8 +74,13 @@ impl<S: Read + Write> Handshake<S> {
         }
     }
 
+    /// Closes the connection, so that it holds nothing on the RW.
+    pub(crate) fn into_welcome(self) -> Welcome {
+        self.welcome
+    }
+
     pub(crate) fn exchange(&mut self, request: &impl Serialize) -> Result<ToRo, AttachError> {
-        Ok(exchange(&mut self.stream, &self.address, request)?.value)
+        Ok(exchange(&mut self.stream, &self.address, request)?.value.value)
     }
 
     /// Requests a link. Returns its token, and whether the RO may keep its received but unapplied records.
@@ -135,11 +147,11 @@ fn exchange(
     stream: &mut (impl Read + Write),
     address: &str,
     message: &impl Serialize,
-) -> Result<WithFormats<ToRo>, AttachError> {
+) -> Result<WithFormats<WithStandby<ToRo>>, AttachError> {
     let io = AttachError::io(address);
     send(stream, message).map_err(&io)?;
     match receive(stream).map_err(&io)? {
-        WithFormats { value: ToRo::Refused { refusal, message, rw }, .. } => {
+        WithFormats { value: WithStandby { value: ToRo::Refused { refusal, message, rw }, .. }, .. } => {
             Err(AttachError::Refused { address: address.to_owned(), refusal, message, rw })
         }
         response => Ok(response),

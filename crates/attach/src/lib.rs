@@ -1,8 +1,8 @@
 //! Connects a read replica (RO) to the primary (RW): the replication handshake, transport selection and link
 //! setup.
 //!
-//! [`open_link`] opens a link for replication. [`probe_with_tos`] opens a test link, with which an RO detects
-//! that a better transport has become available, and an operator checks what works between two hosts.
+//! `attach_to_rw` opens a link for replication. A `Trial` opens and proves a standby link, with which a replica
+//! switches to a better transport, and an operator checks what works between two hosts.
 //!
 //! The crate validates what the RW offers, and exports fresh memory for each link (E3). It never substitutes
 //! another transport for an explicitly chosen one.
@@ -11,18 +11,30 @@ mod peer;
 mod handshake;
 mod error;
 mod checkpoint;
+mod fault;
 mod availability;
+mod link;
+mod standby;
 mod choose;
 mod embedded;
-mod probe;
 mod compat;
 
 pub use checkpoint::{Partial, describe_rw, discard, fetch_checkpoint};
-pub use choose::{Attached, Choice, PreferredTransport, open_link};
+pub use choose::{Attached, Choice, PreferredTransport};
 #[allow(deprecated)]
-pub use compat::{Better, attach, attach_with_formats, attach_with_tos, look, probe};
+pub use compat::{
+    Better, attach, attach_with_formats, attach_with_tos, look, open_link, probe, probe_with_tos,
+};
 pub use embedded::request_copy;
 pub use error::AttachError;
 pub use handshake::{dial, layout};
 pub use peer::Peer;
-pub use probe::probe_with_tos;
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::availability::Unavailable;
+    pub use crate::choose::{attach_to_rw, prove_preferred, transport_of};
+    pub use crate::fault::RdmaFault;
+    pub use crate::standby::{StandbyLink, Superseded, Trial};
+}

@@ -21,6 +21,7 @@ use headwater_settings::{Address, InvalidValue};
 use serde::{Deserialize, Serialize};
 
 use self::control::Control;
+use self::device::Agreement;
 use self::links::Links;
 use self::meeting::Plan;
 use self::report::Report;
@@ -139,8 +140,10 @@ fn run_checks(
     links: &mut Links,
     report: &mut Report,
 ) -> io::Result<()> {
+    let mut has_proof = false;
     if plan.transport == Transport::Verbs {
-        let (client, listener) = device::agree(control, links, args)?;
+        let Agreement { client, listener, proves } = device::agree(control, links, args)?;
+        has_proof = proves;
         let is_usable = client.is_ok() && listener.is_ok();
         report.device(Host::Client, client);
         report.device(Host::Listener, listener);
@@ -150,6 +153,16 @@ fn run_checks(
     }
     let limits = Limits { duration: plan.duration, timeout: TIMEOUT };
     let mut runner = Runner { control, host: links.host(), limits };
+    if has_proof {
+        let check = &checks::proof::CHECK;
+        let outcome =
+            runner.run(check, Host::Client, |exports| links.open(plan.transport, exports, limits))?;
+        report.check(check, plan.transport, Host::Client, &outcome);
+        // Most other checks would only time out.
+        if !matches!(outcome, Outcome::Passed(_)) {
+            return Ok(());
+        }
+    }
     for (check, transport) in checks::schedule(plan.transport) {
         for initiator in [Host::Client, Host::Listener] {
             let outcome = runner.run(check, initiator, |exports| links.open(transport, exports, limits))?;

@@ -10,13 +10,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Attached, Peer, open_link, request_copy};
+use headwater_attach::internal::attach_to_rw;
+use headwater_attach::{AttachError, Attached, Peer, request_copy};
 use headwater_protocol::replication::{ReplicationPosition, SILENT_LEASES, Welcome};
 use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_rdma::Region;
+use headwater_replica::internal::{Switcher, TransportStatus};
 use headwater_replica::{
-    Applier, ApplyError, Backoff, Held, LinkEnd, LogStream, Positions, ReplicaState, SeedAddresses,
-    TransportProber, Upstream,
+    Applier, ApplyError, Backoff, Held, LinkEnd, LogStream, Positions, ReplicaState, SeedAddresses, Upstream,
 };
 use headwater_shard_log::copy;
 use parking_lot::Mutex;
@@ -31,7 +32,6 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// The longest pause before another copy, after one was discarded.
 const COPY_RETRY_MAX: Duration = Duration::from_secs(60);
-const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a drop waits for the thread. One that waits for an unresponsive node ends at its own timeout.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
@@ -63,6 +63,7 @@ impl Follower {
             discovered,
             executor,
             copy: None,
+            switcher: Switcher::default(),
         };
         let thread = thread::Builder::new().name("headwater-follow".into()).spawn(move || {
             driver.run();
@@ -102,6 +103,7 @@ struct Driver {
     discovered: watch::Receiver<Vec<String>>,
     executor: Executor,
     copy: Option<StateCopy>,
+    switcher: Switcher,
 }
 
 impl Driver {
@@ -113,7 +115,7 @@ impl Driver {
             let failure = match self.attach() {
                 Ok((attached, copy)) => {
                     let began = Instant::now();
-                    let failure = self.stream(attached, copy);
+                    let Err(failure) = self.stream(attached, copy) else { continue };
                     for (backoff, stable) in [(&mut retry, RETRY_MAX), (&mut copy_retry, COPY_RETRY_MAX)] {
                         if began.elapsed() > stable {
                             backoff.reset();
@@ -152,10 +154,12 @@ impl Driver {
     fn attach(&mut self) -> Result<(Attached, StateCopy), OpenError> {
         self.peer.at_least =
             self.peer.at_least.max(Epoch::new(self.shared.latest_epoch.load(Ordering::Relaxed)));
+        let switch = self.switcher.take_switch(&self.peer);
+        let (standby, _superseded) = switch.map(|switch| (switch.standby, switch.superseded)).unzip();
         let copy = self.copy.clone().map_or_else(|| self.fetch_copy(), Ok)?;
         let (stand, options) =
             (ReplicationPosition { applied: copy.applied, received: copy.applied }, &self.shared.options);
-        let attached = open_link(&self.peer, stand, options.transport, options.rdma_tos);
+        let attached = attach_to_rw(&self.peer, stand, options.transport, options.rdma_tos, standby);
         let attached = attached.map_err(|error| self.rejected(&error))?.value;
         self.learn(&attached.welcome);
         // E1 checks only the applied records, and an inconsistent copy has later changes.
@@ -228,15 +232,15 @@ impl Driver {
         self.peer.rw = self.seeds.next_address().unwrap_or_default();
     }
 
-    /// Follows one link to its end, and returns the reason.
-    fn stream(&mut self, attached: Attached, copy: StateCopy) -> OpenError {
+    /// Follows one link to its end. Fails with the reason, unless the replica switches to a standby link.
+    fn stream(&mut self, attached: Attached, copy: StateCopy) -> Result<(), OpenError> {
         let (shared, state) = (self.shared.clone(), copy.state.clone());
         let held = Held { applied: copy.applied, ..Held::default() };
         let (stand, memory_max) = (held.position(), shared.options.memory_bytes_max);
         let applier = Applier::for_link(&attached, held, copy.consistency_point, None);
         let applier = applier.with_memory(memory_max).with_selection(shared.selection.clone());
         let upstream = Upstream::open(&attached, applier, shared.options.read_lease);
-        let Attached { log_region, welcome, better, why, link, .. } = attached;
+        let Attached { log_region, welcome, why, link, .. } = &attached;
         info!(rw = %welcome.address, transport = %link.transport(), %why, "embedded replica attached");
         *self.doorbell.lock() = Some(log_region.clone());
         shared.rw.lock().clone_from(&welcome.address);
@@ -257,27 +261,33 @@ impl Driver {
             is_superseded || shared.is_stopped() || valid_at.elapsed() > welcome.lease() * SILENT_LEASES
         };
         let mut stream =
-            LogStream::new(&state, &upstream, &log_region, stand, welcome.ring_bytes, welcome.lease())
+            LogStream::new(&state, &upstream, log_region, stand, welcome.ring_bytes, welcome.lease())
                 .with_busy_poll(shared.options.busy_poll);
-        let end = stream.run(leaves, TransportProber::new(&self.peer, better, PROBE_INTERVAL));
+        let report = |status: TransportStatus| *shared.transport_reason.lock() = status.why;
+        let end = self.switcher.stream(&mut stream, &self.peer, &attached, leaves, report);
 
         let (held, _, failed) = upstream.pipeline.close();
         state.set_upstream(None);
-        link.close();
+        let end = failed.map_or(end, LinkEnd::Apply);
+        // The attach with the standby link closes a superseded one.
+        if !matches!(end, LinkEnd::BetterTransport) {
+            self.switcher.cancel_switch();
+            link.close();
+        }
         self.executor.cancel(fetcher);
         *self.doorbell.lock() = None;
-        let end = failed.map_or(end, LinkEnd::Apply);
         let is_usable =
             !matches!(end, LinkEnd::Apply(ApplyError::TooSmall(_) | ApplyError::Violation { .. }));
         self.set_copy(is_usable.then_some(StateCopy { applied: held.applied, ..copy }));
-        match end {
+        Err(match end {
+            LinkEnd::BetterTransport => return Ok(()),
             LinkEnd::Apply(ApplyError::TooSmall(_)) => OpenError::TooLarge(memory_max),
             LinkEnd::Stopping | LinkEnd::Silent => {
                 self.try_next_seed();
                 OpenError::unavailable("the RW is superseded, or has not renewed the replica's lease")
             }
             end => OpenError::unavailable(end),
-        }
+        })
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     /// The latest epoch of an RW that the client has seen.
     pub(crate) latest_epoch: AtomicU64,
     pub(crate) rw: Mutex<String>,
+    /// Why the current link has no faster transport.
+    pub(crate) transport_reason: Mutex<String>,
     /// Why the follower is not attached.
     pub(crate) failure: Mutex<Option<OpenError>>,
     /// With `offline_reads`: whether no node responded to the last status request.
@@ -54,6 +56,7 @@ impl Shared {
             copied_bytes,
             latest_epoch,
             rw,
+            transport_reason: Mutex::default(),
             failure,
             is_offline: watch::Sender::default(),
             is_stopped,
@@ -79,6 +82,7 @@ impl Shared {
         if let Some(upstream) = &*state.current() {
             status.problem = check_current(&state, upstream).err().map(str::to_owned);
             status.transport = upstream.link.transport().to_string();
+            status.why.clone_from(&self.transport_reason.lock());
             if self.options.read_lease {
                 status.read_lease = upstream.read_lease_status().0;
             }

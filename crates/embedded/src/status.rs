@@ -11,6 +11,8 @@ pub struct ReplicaStatus {
     pub rw: String,
     /// `shm`, `verbs` or `tcp`; empty while it is detached.
     pub transport: String,
+    /// Why no faster transport is used; empty if there is none, and while it is detached.
+    pub why: String,
     /// Whether it holds a read lease, or why not. `Unsupported` means that the RW grants none to embedded replicas.
     pub read_lease: ReadLeaseState,
     /// The applied LSN.

@@ -1,10 +1,15 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+mod fallback;
+mod standby;
+
 use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::fallback::{RdmaFallback, verbs_reason, with_verbs_reason};
+pub use self::standby::{Fabric, PROOF_REGION, RDMA_FALLBACK, STANDBY_MAX, WithStandby};
 use crate::{Epoch, EpochStart, Lsn};
 
 const UNKNOWN_PREFIX: &str = "unknown-";

@@ -123,7 +123,7 @@ pub mod state {
 /// | Half a lease has passed | no |
 ///
 /// `REQUEST` and `RELEASED` have their own write and doorbell. While `REQUEST` exceeds `RELEASED`, `RECEIVED`
-/// counts as awaited.
+/// counts as awaited. The word after `DEMAND` has the cause of a fallback from RDMA, or 0.
 pub mod progress {
     use super::BELL_WORDS;
 

@@ -33,6 +33,15 @@
 //!
 //! `headwater_rdma` specifies the traffic from there on, and [`regions`](crate::regions) what each side
 //! exports. After `probe`, the RW exports only the probe region, and closes the link within [`STEP_MAX`].
+//!
+//! # Standby links
+//!
+//! A `probe` with `"standby": true` opens a link with the regions of an attach, and each side also exports region 5.
+//! Both sides then prove the link, as `proof.rs` in `headwater_rdma` specifies. The RW ships nothing on it until a later
+//! handshake sends `attach` with the link's token in the field `link`. It closes an unused one after 60 s. An older RW
+//! opens a probe link instead, which lacks region 5.
+//!
+//! An RW with an RDMA device adds the object `fabric` to `welcome`. Its `mtus` has the MTU of each address in `verbs`.
 
 pub mod layers;
 

@@ -29,12 +29,15 @@ mod read;
 mod tracking;
 mod ablations;
 mod stream;
+mod switch;
 mod seeds;
 mod backoff;
 mod compat;
 
 pub use apply::{Applier, ApplyError, Held};
 pub use backoff::Backoff;
+#[allow(deprecated)]
+pub use compat::TransportProber;
 pub use partial::may_be_trimmed;
 pub use pipeline::ApplyPipeline;
 pub use positions::Positions;
@@ -44,6 +47,12 @@ pub use read::stats::ReadStats;
 pub use read::strong::Arrival;
 pub use seeds::SeedAddresses;
 pub use state::ReplicaState;
-pub use stream::{LinkEnd, LogStream, TransportProber};
+pub use stream::{LinkEnd, LogStream};
 pub use tracking::PrefixBarrier;
 pub use upstream::Upstream;
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::switch::{Switch, Switcher, TransportStatus};
+}

@@ -1,11 +1,9 @@
-//! Log streaming over one link: drives the apply pipeline, reports progress, renews leases and probes transports.
+//! Log streaming over one link: drives the apply pipeline, reports progress and renews leases.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{Peer, PreferredTransport};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::replication::{ReplicationPosition, SILENT_LEASES};
@@ -49,40 +47,6 @@ pub enum LinkEnd {
     Link(#[from] LinkError),
     #[error(transparent)]
     Apply(#[from] ApplyError),
-}
-
-/// Periodically probes better transports with a trial link, beside the current link.
-pub struct TransportProber {
-    peer: Peer,
-    better: Vec<PreferredTransport>,
-    retry: Duration,
-    at: Instant,
-    trying: Option<JoinHandle<bool>>,
-}
-
-impl TransportProber {
-    /// Probes `better` at this interval.
-    pub fn new(peer: &Peer, better: Vec<PreferredTransport>, retry: Duration) -> TransportProber {
-        TransportProber { peer: peer.clone(), better, retry, at: Instant::now() + retry, trying: None }
-    }
-
-    /// Whether a probe has succeeded. Starts one if it is due, and never blocks.
-    fn has_found(&mut self) -> bool {
-        if self.better.is_empty() {
-            return false;
-        }
-        if self.trying.as_ref().is_some_and(JoinHandle::is_finished) {
-            return self.trying.take().is_some_and(|trying| trying.join().unwrap_or(false));
-        }
-        if self.trying.is_none() && self.at <= Instant::now() {
-            let (peer, better) = (self.peer.clone(), self.better.clone());
-            let probe = move || better.into_iter().any(|better| better.is_available(&peer));
-            // The probe has timeouts, so its thread ends even if the prober is dropped.
-            self.at = Instant::now() + self.retry;
-            self.trying = std::thread::Builder::new().name("transport-probe".into()).spawn(probe).ok();
-        }
-        false
-    }
 }
 
 /// The follower's state for one link.
@@ -150,9 +114,18 @@ impl<'a> LogStream<'a> {
         LogStream { busy_poll, ..self }
     }
 
+    pub(crate) fn upstream(&self) -> &'a Upstream {
+        self.upstream
+    }
+
     /// Streams the log until the link ends, releases the read lease, and takes what is left in the ring buffer.
-    pub fn run(&mut self, stop: impl FnMut() -> bool, prober: TransportProber) -> LinkEnd {
-        let Err(end) = self.receive(stop, prober);
+    /// `has_better` is called only while the stream is idle, and ends it for a better transport.
+    pub(crate) fn run_until(
+        &mut self,
+        stop: impl FnMut() -> bool,
+        has_better: impl FnMut() -> bool,
+    ) -> LinkEnd {
+        let Err(end) = self.receive(stop, has_better);
         self.release_read_lease();
         if !matches!(end, LinkEnd::Link(_) | LinkEnd::Silent) {
             return end;
@@ -167,7 +140,7 @@ impl<'a> LogStream<'a> {
     fn receive(
         &mut self,
         mut stop: impl FnMut() -> bool,
-        mut prober: TransportProber,
+        mut has_better: impl FnMut() -> bool,
     ) -> Result<Infallible, LinkEnd> {
         let mut poller = Poller::new(&*self.upstream.link, self.region, self.busy_poll);
         loop {
@@ -190,7 +163,7 @@ impl<'a> LogStream<'a> {
                 self.report()?;
                 return Err(LinkEnd::ShutDown);
             }
-            if prober.has_found() {
+            if has_better() {
                 return Err(LinkEnd::BetterTransport);
             }
             let clock = self.word(log::CLOCK);

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use headwater_attach::{AttachError, Choice, Peer};
 use headwater_node::Stop;
 use headwater_rdma::Region;
+use headwater_replica::internal::Switcher;
 use headwater_replica::{ApplyError, Backoff, Held};
 use headwater_storage::Access;
 use headwater_wal::{FileError, LogIdentity, OpenError};
@@ -101,7 +102,13 @@ impl Follower {
         failed: impl FnOnce() + Send + 'static,
     ) -> std::io::Result<Follower> {
         let shared = Arc::new(Shared::default());
-        let driver = Driver { task, held, shared: shared.clone(), logged_failures: Vec::new() };
+        let driver = Driver {
+            task,
+            held,
+            shared: shared.clone(),
+            switcher: Switcher::default(),
+            logged_failures: Vec::new(),
+        };
         let run = move || driver.run().inspect_err(|_| failed());
         Ok(Follower { thread: std::thread::Builder::new().name("follow".into()).spawn(run)?, shared })
     }
@@ -123,6 +130,7 @@ struct Driver {
     /// The log. While a link streams, its apply pipeline has it instead.
     held: Held,
     shared: Arc<Shared>,
+    switcher: Switcher,
     /// The distinct handshake failures since the last link, newest first. They alternate as the RO tries each seed.
     logged_failures: Vec<String>,
 }
@@ -140,7 +148,7 @@ impl Driver {
             if !matches!(step, Step::Stream(_)) {
                 state.control.detach(self.held.position());
             }
-            has_lost_link |= matches!(step, Step::Flush(_));
+            has_lost_link |= matches!(&step, Step::Flush(ended) if !ended.is_switch());
             let is_failing = match &step {
                 // A lost link counts as a failure at once. In a partition, the next handshake would first time out.
                 Step::Attach => take(&mut has_lost_link) || state.attach_failing.load(Ordering::Relaxed),
@@ -152,7 +160,7 @@ impl Driver {
                 // Never attach once the role is ending: an aborted flush may have left the log files incomplete.
                 Step::Attach if self.is_ending() => return Ok((self.held, state.identity.lock().clone())),
                 Step::Attach => self.attach(&mut machine)?,
-                Step::Stream(link) => self.stream(*link, machine.probe_interval()),
+                Step::Stream(link) => self.stream(*link),
                 Step::Flush(ended) => self.flush(ended)?,
                 Step::Rebuild(peer) => self.rebuild(*peer, machine.take_archive_attempt())?,
                 Step::Resynchronize(peer, divergence) => self.resynchronize(&peer, divergence)?,

@@ -4,42 +4,46 @@
 mod checkpoint;
 mod checks;
 mod embedded;
+mod link;
+mod offer;
+mod standby;
 mod stream;
 
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use dashmap::DashMap;
 use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::regions::{PROBE_WORDS, progress, region};
+use headwater_protocol::internal::WithStandby;
+use headwater_protocol::regions::progress;
 use headwater_protocol::replication::{
-    Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Transport, Welcome, receive, send,
+    Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
 };
 use headwater_protocol::status::LogPosition;
-use headwater_rdma::{Access, Export, Link, Region, verbs};
-use headwater_security::Wire;
+use headwater_rdma::{Link, Region};
 use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::Wal;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{info, warn};
-use uuid::Uuid;
 
 use crate::lease::leader::Fence;
 use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
 use crate::replication::embedded::STACK_BYTES;
-use crate::replication::rdma_listener::{RdmaListener, check_tos};
+use crate::replication::rdma_listener::RdmaListener;
 use crate::replication::replicas::Replica;
 use crate::replication::ship::Shipper;
 use crate::write::commit::Committer;
+use link::{LinkRequest, close_on_revoke};
+pub(crate) use link::{PendingLinks, SecondConnection};
+use standby::Standby;
+pub(crate) use standby::StandbyLinks;
 pub(crate) use stream::Stream;
 use stream::next_request;
 
@@ -50,43 +54,6 @@ const LOG_TARGET: &str = "headwater_rw_node::attach";
 const HANDSHAKES_MAX: usize = 256;
 /// The longest first message of a user that may not attach an RO.
 const RESTRICTED_HELLO_BYTES_MAX: u64 = 4096;
-
-/// Links that wait for their second connection, by their tokens.
-#[derive(Clone)]
-pub(crate) struct PendingLinks(Arc<DashMap<Uuid, SyncSender<SecondConnection>>>);
-
-/// The second connection of a link: of a tcp link, or of an RDMA one.
-pub(crate) enum SecondConnection {
-    Tcp(Wire),
-    Verbs(verbs::Request),
-}
-
-impl Default for PendingLinks {
-    fn default() -> PendingLinks {
-        // A fixed number of locks, so that simulations do not depend on the CPU count.
-        PendingLinks(Arc::new(DashMap::with_shard_amount(4)))
-    }
-}
-
-impl PendingLinks {
-    fn expect(&self, token: Uuid) -> Receiver<SecondConnection> {
-        let (sender, receiver) = sync_channel(1);
-        self.0.insert(token, sender);
-        receiver
-    }
-
-    fn cancel(&self, token: &Uuid) {
-        self.0.remove(token);
-    }
-
-    /// Passes a second connection to its handshake, or closes it if there is none. A token is valid once.
-    pub(crate) fn deliver(&self, token: Uuid, second: SecondConnection) -> Result<(), AttachError> {
-        let Some((_, waiting)) = self.0.remove(&token) else { return Err(AttachError::JoinsNothing) };
-        // This fails only if the handshake has timed out, which it reports itself.
-        let _ = waiting.send(second);
-        Ok(())
-    }
-}
 
 /// The state that all replication handshakes of one epoch share.
 pub(crate) struct Attacher {
@@ -99,7 +66,10 @@ pub(crate) struct Attacher {
     pub(crate) stop: Stop,
     pub(crate) closing: Stop,
     pub(crate) pending_links: PendingLinks,
+    pub(crate) standby: StandbyLinks,
     pub(crate) verbs: RdmaListener,
+    /// The setting `rdma` is not off.
+    pub(crate) is_rdma_enabled: bool,
     /// The type of service that ROs are expected to choose.
     pub(crate) rdma_tos: Option<u8>,
     pub(crate) busy_poll: Duration,
@@ -130,6 +100,10 @@ pub(crate) enum AttachError {
     Region(#[from] headwater_rdma::RegionError),
     #[error("the link's second connection did not arrive within {STEP_MAX:?}")]
     NotJoined,
+    #[error("the standby link is unproven: {0}")]
+    Unproven(#[from] headwater_rdma::internal::ProofError),
+    #[error("the standby link that the replica names has closed")]
+    NoStandby,
     #[error("the connection matches no pending replication handshake")]
     JoinsNothing,
     #[error("the RO's connections do not match the transport that it requested")]
@@ -242,13 +216,15 @@ impl Attacher {
         welcome.members = list.value.clone();
         let handshake_revision = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        send(&mut stream, &list.with(ToRo::Welcome(Box::new(welcome))))?;
+        send(&mut stream, &list.with(self.welcome_message(welcome)))?;
         let Some(WithFormats { value: request, last_write, .. }) = next_request(&mut stream, u64::MAX)?
         else {
             return Ok(());
         };
+        let WithStandby { value: request, standby, link: token, .. } = request;
         let attach = match request {
             ToRw::Attach(attach) => attach,
+            ToRw::Probe { transport } if standby => return self.stand_by(stream, &hello, transport, None),
             ToRw::Probe { transport } => return self.probe(stream, transport),
             ToRw::Checkpoint { from, have } => {
                 let _reader = self.admit(&mut stream, &hello, format)?;
@@ -257,7 +233,9 @@ impl Attacher {
             _ => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         };
         let reader = self.admit(&mut stream, &hello, format)?;
-        let (shipper, start) = self.open(stream, hello.clone(), handshake_revision, attach, last_write)?;
+        let standby = self.standby.take(token, &hello)?;
+        let (shipper, start) =
+            self.open(stream, hello.clone(), handshake_revision, attach, last_write, standby)?;
         self.committer.replicas.add(shipper.replica.clone(), move || {
             shipper.run(start);
             drop(reader);
@@ -267,7 +245,8 @@ impl Attacher {
         Ok(())
     }
 
-    /// Checks the peer's history (E1) and opens its link. Returns its shipper, and the LSN at which that starts.
+    /// Checks the peer's history (E1) and opens its link, unless it has a `standby` one. Returns its shipper, and the
+    /// LSN at which that starts.
     fn open(
         &self,
         mut stream: Stream,
@@ -275,6 +254,7 @@ impl Attacher {
         handshake_revision: u64,
         attach: Attach,
         last_write: Option<LogPosition>,
+        standby: Option<Standby>,
     ) -> Result<(Shipper, Lsn), AttachError> {
         let is_embedded = matches!(stream, Stream::Embedded(..));
         let keeps = match self.check_history(&hello, &attach.stand)? {
@@ -289,21 +269,33 @@ impl Attacher {
         };
         let from = if keeps { attach.stand.received } else { attach.stand.applied };
         let start = self.wal.history().next_start(from.lsn);
-        let progress_region = Region::create("headwater-progress", progress::WORDS)?;
-        progress_region.words()[progress::RECEIVED].store(start.get(), Ordering::Release);
-        progress_region.words()[progress::APPLIED].store(attach.stand.applied.lsn.get(), Ordering::Release);
-        let exports = vec![
-            Export { id: region::TIMESTAMPS, region: self.table.clone(), access: Access::Read },
-            Export { id: region::PROGRESS, region: progress_region.clone(), access: Access::Write },
-        ];
-        let silence_max = self.welcome.lease() * SILENT_LEASES;
-        let access =
-            if let Stream::Tcp(wire) | Stream::Embedded(wire, _) = &stream { wire.access() } else { None };
-        let link = self.link(stream, attach.transport, keeps, exports, silence_max, self.rdma_tos)?;
-        if let Some(access) = &access {
-            let link = Arc::downgrade(&link);
-            access.on_revoke(move || link.upgrade().iter().for_each(|link| link.close()));
-        }
+        let access = stream.access();
+        let set_positions = |progress: &Region| {
+            progress.words()[progress::RECEIVED].store(start.get(), Ordering::Release);
+            progress.words()[progress::APPLIED].store(attach.stand.applied.lsn.get(), Ordering::Release);
+        };
+        // The positions are set before the response, after which the peer writes them.
+        let (link, progress_region) = match standby {
+            Some(Standby { link, progress, token, .. }) => {
+                set_positions(&progress);
+                send(&mut stream, &ToRo::Attached { token, keeps })?;
+                (link, progress)
+            }
+            None => {
+                let (exports, progress) = self.exports()?;
+                set_positions(&progress);
+                let timeout = self.welcome.lease() * SILENT_LEASES;
+                let request = LinkRequest {
+                    transport: attach.transport,
+                    keeps,
+                    exports,
+                    timeout,
+                    expected_tos: self.rdma_tos,
+                };
+                (self.link(stream, request)?.0, progress)
+            }
+        };
+        close_on_revoke(access.as_ref(), &link);
         let shipper = self.shipper(hello, handshake_revision, attach, start, link, progress_region);
         Ok((Shipper { is_embedded, _access: access, ..shipper }, start))
     }
@@ -317,76 +309,6 @@ impl Attacher {
     ) -> Result<Option<OldReader>, AttachError> {
         let admitted = self.committer.writer.gate.admit(hello, format);
         admitted.or_else(|message| self.refuse(stream, Refusal::Invalid, message))
-    }
-
-    /// Accepts the peer's request, and opens a link over `transport`.
-    fn link(
-        &self,
-        mut stream: Stream,
-        transport: Transport,
-        keeps: bool,
-        exports: Vec<Export>,
-        silence_max: Duration,
-        expected_tos: Option<u8>,
-    ) -> Result<Arc<dyn Link>, AttachError> {
-        let token = Uuid::new_v4();
-        let second = self.pending_links.expect(token);
-        let joined =
-            send(&mut stream, &ToRo::Attached { token, keeps }).map_err(AttachError::from).and_then(|()| {
-                let second = || second.recv_timeout(STEP_MAX).map_err(|_| AttachError::NotJoined);
-                match (transport, stream) {
-                    (Transport::Shm, Stream::Unix(stream)) => {
-                        Ok(headwater_rdma::shm::link(stream, exports, STEP_MAX)?)
-                    }
-                    (Transport::Shm, Stream::Embedded(_, Some(listener))) => {
-                        let (stream, words) =
-                            (embedded::accept(&listener, token)?, self.log_region.words().len());
-                        Ok(headwater_rdma::shm::link_untrusted(stream, exports, STEP_MAX, words)?)
-                    }
-                    (Transport::Tcp, Stream::Tcp(out) | Stream::Embedded(out, _)) => match second()? {
-                        SecondConnection::Tcp(agent) => {
-                            Ok(headwater_rdma::tcp::link(out, agent, exports, silence_max)?)
-                        }
-                        SecondConnection::Verbs(_) => Err(AttachError::OtherTransport),
-                    },
-                    (Transport::Verbs, Stream::Tcp(stream) | Stream::Embedded(stream, _)) => {
-                        match second()? {
-                            SecondConnection::Verbs(request) => {
-                                check_tos(&request, expected_tos);
-                                let side = verbs::Side::Accepting(request);
-                                Ok(verbs::link_with_lease(
-                                    side,
-                                    stream,
-                                    exports,
-                                    silence_max,
-                                    self.welcome.lease(),
-                                )?)
-                            }
-                            SecondConnection::Tcp(_) => Err(AttachError::OtherTransport),
-                        }
-                    }
-                    _ => Err(AttachError::OtherTransport),
-                }
-            });
-        self.pending_links.cancel(&token);
-        joined
-    }
-
-    /// Opens a link for a transport probe, and keeps it until the peer closes it or `STEP_MAX` has passed.
-    fn probe(&self, stream: Stream, transport: Transport) -> Result<(), AttachError> {
-        let words = Region::create("headwater-probe", PROBE_WORDS)?;
-        let export = Export { id: region::PROBE, region: words.clone(), access: Access::Read };
-        // Expect no particular type of service, because `headwater doctor` probes with the system's default.
-        let link = self.link(stream, transport, false, vec![export], STEP_MAX, None)?;
-        let until = Instant::now() + STEP_MAX;
-        loop {
-            let seen = words.rings();
-            let left = until.saturating_duration_since(Instant::now());
-            if link.closed() || left.is_zero() {
-                return Ok(());
-            }
-            words.sleep(seen, left);
-        }
     }
 
     fn shipper(

@@ -206,6 +206,7 @@ impl Embedded {
         let describe = |replica: &Arc<Replica>| {
             let (link, mut row) = (replica.status(visible, String::new()), EmbeddedReplica::default());
             row.read_lease = holders.iter().any(|holder| holder.address == link.address);
+            row.rdma_fallback = replica.rdma_fallback().map(|cause| cause.name().into());
             (row.name, row.peer, row.transport) = (link.name, link.address, link.transport);
             (row.applied, row.lag_bytes, row.silent_ms) =
                 (link.applied.min(visible), link.lag_bytes, link.silent_ms);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use headwater_failover::membership::IdClaims;
 use headwater_protocol::Lsn;
+use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::status::ReplicaStatus;
 use headwater_rdma::{Link, Region};
@@ -52,6 +53,11 @@ impl Replica {
         std::array::from_fn(|at| Lsn::new(self.word(progress::RECEIVED + at)))
     }
 
+    /// Why it does not use RDMA, if it reports that it could.
+    pub(super) fn rdma_fallback(&self) -> Option<RdmaFallback> {
+        RdmaFallback::from_word(self.word(RDMA_FALLBACK))
+    }
+
     fn counts(&self, counted: &HashSet<Uuid>) -> bool {
         self.keeps_log && counted.contains(&self.node)
     }
@@ -66,7 +72,10 @@ impl Replica {
             name: self.name.clone(),
             address: self.address.clone(),
             transport: self.link.transport().to_string(),
-            why: self.why.clone(),
+            why: self.rdma_fallback().map_or_else(
+                || self.why.clone(),
+                |cause| with_verbs_reason(&self.why, &format!("{}; {}", cause.summary(), cause.remedy())),
+            ),
             shipped: Lsn::new(self.shipped.load(Ordering::Relaxed)),
             source: if self.from_segments.load(Ordering::Relaxed) { "segments" } else { "ring" }.into(),
             received: Lsn::new(self.word(progress::RECEIVED)),
@@ -132,6 +141,11 @@ impl Replicas {
     /// Whether `node` is attached as a voter.
     pub(crate) fn has(&self, node: Uuid) -> bool {
         self.attached.lock().iter().any(|replica| replica.node == node && replica.keeps_log)
+    }
+
+    /// Whether a later link of the same RO has taken the place of `replica`.
+    pub(crate) fn is_replaced(&self, replica: &Arc<Replica>) -> bool {
+        self.attached.lock().iter().any(|other| other.node == replica.node && !Arc::ptr_eq(other, replica))
     }
 
     pub(crate) fn has_non_voter(&self, node: Uuid) -> bool {

@@ -82,6 +82,9 @@ impl Shipper {
             ShipError::Link(LinkError::Closed { why: CloseReason::PeerGone }) if state.announced_shutdown => {
                 info!(target: LOG_TARGET, ro = %name, "RO detached after the complete log was sent");
             }
+            ShipError::Link(_) if self.committer.replicas.is_replaced(&replica) => {
+                info!(target: LOG_TARGET, ro = %name, %transport, "RO replaced its link");
+            }
             ShipError::Link(error) => warn!(target: LOG_TARGET, ro = %name, %error, "RO disconnected"),
             ShipError::SegmentsDeleted => {
                 warn!(

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use headwater_attach::{Choice, Peer, open_link};
+use headwater_attach::internal::attach_to_rw;
+use headwater_attach::{Choice, Peer};
 use headwater_protocol::Epoch;
 use headwater_protocol::frame::{REPLICATION, opening};
 use headwater_protocol::replication::{Hello, ReplicationPosition, ToRo, receive};
@@ -60,7 +61,7 @@ pub(crate) fn run(input: &[u8]) {
                 connections.push(stream);
             }
         });
-        let _ = open_link(&peer, ReplicationPosition::default(), Choice::Tcp, None);
+        let _ = attach_to_rw(&peer, ReplicationPosition::default(), Choice::Tcp, None, None);
         ended.store(true, Ordering::Release);
         drop(TcpStream::connect(address));
     });

@@ -6,6 +6,7 @@ mod doorbell;
 mod fencing;
 mod freshness;
 mod order;
+pub(super) mod proof;
 mod speed;
 
 use serde::{Deserialize, Serialize};

@@ -33,31 +33,64 @@ impl fmt::Display for Port {
 /// A host's port, or why it has none.
 type Chosen = Result<Port, String>;
 
-/// Both hosts call this. Returns the client's choice and the listener's, and prepares `links` if both exist.
-pub(super) fn agree(
-    control: &mut Control,
-    links: &mut Links,
-    args: &CheckRdmaArgs,
-) -> io::Result<(Chosen, Chosen)> {
+/// A port as it is sent to the other host.
+#[derive(Serialize, Deserialize)]
+struct Offered {
+    #[serde(flatten)]
+    port: Port,
+    /// Whether this host knows the link proof. Older releases do not.
+    #[serde(default)]
+    proves: bool,
+}
+
+impl Offered {
+    fn own(port: Port) -> Offered {
+        Offered { port, proves: true }
+    }
+}
+
+/// What the hosts have chosen.
+pub(super) struct Agreement {
+    pub(super) client: Chosen,
+    pub(super) listener: Chosen,
+    /// Whether both can run the link proof.
+    pub(super) proves: bool,
+}
+
+impl Agreement {
+    fn new(client: Result<Offered, String>, listener: Result<(Offered, u16), String>) -> Agreement {
+        let listener = listener.map(|(offered, _)| offered);
+        let proves =
+            [&client, &listener].iter().all(|host| host.as_ref().is_ok_and(|offered| offered.proves));
+        let [client, listener] = [client, listener].map(|host| host.map(|offered| offered.port));
+        Agreement { client, listener, proves }
+    }
+}
+
+/// Both hosts call this. Prepares `links` if both have a port.
+pub(super) fn agree(control: &mut Control, links: &mut Links, args: &CheckRdmaArgs) -> io::Result<Agreement> {
     let choose = |preferred| choose(usable_ports()?, args.rdma.as_deref(), preferred);
     if links.host() == Host::Listener {
         let offer = choose(control.local.ip()).and_then(|port| {
             let listener = verbs::Listener::bind((port.address, 0).into()).map_err(|e| e.to_string())?;
             let rdma_port = listener.address().map_err(|e| e.to_string())?.port();
             links.rdma = Some(Rdma::Accept(listener));
-            Ok((port, rdma_port))
+            Ok((Offered::own(port), rdma_port))
         });
         control.send(&offer)?;
-        return Ok((control.receive()?, offer.map(|(port, _)| port)));
+        return Ok(Agreement::new(control.receive()?, offer));
     }
-    let offer: Result<(Port, u16), String> = control.receive()?;
-    let to = offer.as_ref().ok().map(|(port, rdma_port)| SocketAddr::new(port.address, *rdma_port));
+    let offer: Result<(Offered, u16), String> = control.receive()?;
+    let listener = offer.as_ref().ok();
+    let to = listener.map(|(offered, rdma_port)| SocketAddr::new(offered.port.address, *rdma_port));
     let ours = choose(to.map_or(control.local.ip(), source_address));
     if let (Ok(port), Some(to)) = (&ours, to) {
-        links.rdma = Some(Rdma::Connect { from: port.address, to, tos: args.rdma_tos });
+        let peer_mtu = listener.map(|(offered, _)| offered.port.mtu);
+        links.rdma = Some(Rdma::Connect { from: port.address, to, tos: args.rdma_tos, peer_mtu });
     }
+    let ours = ours.map(Offered::own);
     control.send(&ours)?;
-    Ok((ours, offer.map(|(port, _)| port)))
+    Ok(Agreement::new(ours, offer))
 }
 
 /// The addresses that a node on this host would use, best first.

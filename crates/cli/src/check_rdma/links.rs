@@ -8,6 +8,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use headwater_attach::internal::RdmaFault;
+use headwater_protocol::internal::RdmaFallback;
+use headwater_rdma::verbs::internal::resolve_route;
 use headwater_rdma::verbs::{self, Request, Side};
 use headwater_rdma::{Export, Link, tcp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -38,7 +41,7 @@ enum Tcp {
 
 /// This host's end of the RDMA connections.
 pub(super) enum Rdma {
-    Connect { from: IpAddr, to: SocketAddr, tos: Option<u8> },
+    Connect { from: IpAddr, to: SocketAddr, tos: Option<u8>, peer_mtu: Option<u32> },
     Accept(verbs::Listener),
 }
 
@@ -73,14 +76,23 @@ impl Links {
             return Ok(tcp::link(out, agent, exports, limits.duration + 2 * limits.timeout)?);
         }
         let side = match self.rdma.as_ref().ok_or("no RDMA device was chosen")? {
-            Rdma::Connect { from, to, tos } => Side::Connecting(
-                verbs::route_with_tos(*to, Some(*from), *tos, limits.timeout / 2)?,
-                self.token,
-            ),
+            Rdma::Connect { from, to, tos, peer_mtu } => {
+                let route = resolve_route(*to, Some(*from), *tos, *peer_mtu, limits.timeout / 2)
+                    .map_err(|error| RdmaFault::of_route(&error))?;
+                Side::Connecting(route, self.token)
+            }
             Rdma::Accept(listener) => Side::Accepting(self.request(listener, &first, limits.timeout)?),
         };
         // The longest lease lets the device use all its retransmissions, so a check fails on no link that nodes can use.
-        Ok(verbs::link_with_lease(side, first, exports, limits.timeout, Duration::MAX)?)
+        // The client gives up first, so that a timeout on its side names the cause.
+        let timeout = if self.host() == Host::Client { limits.timeout / 2 } else { limits.timeout };
+        verbs::link_with_lease(side, first, exports, timeout, Duration::MAX).map_err(|error| {
+            match RdmaFault::of_setup(&error) {
+                // Its remedy is for nodes.
+                RdmaFault { cause: RdmaFallback::Other, .. } => error.into(),
+                fault => fault.into(),
+            }
+        })
     }
 
     fn stream(&self, timeout: Duration) -> io::Result<TcpStream> {

@@ -1,12 +1,12 @@
-//! Checks RDMA on this host, and measures a link to the RW on each transport.
+//! Checks RDMA on this host, and proves and measures a link to the RW on each transport.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-use headwater_attach::{AttachError, Peer, probe_with_tos};
+use headwater_attach::internal::{self, Trial};
+use headwater_attach::{AttachError, Peer};
 use headwater_harness::bench::machine::quantiles;
 use headwater_protocol::Epoch;
-use headwater_protocol::regions::{BELL_WORDS, region};
 use headwater_protocol::replication::{Hello, Transport};
 use headwater_protocol::status::NodeStatus;
 use headwater_rdma::verbs::{self, Device, Inventory, Port, Unavailable};
@@ -74,7 +74,7 @@ fn of_port(inventory: &Inventory, device: &Device, port: &Port) -> Check {
         (
             "Ethernet (RoCE)",
             "bring its link up: ip link set INTERFACE up",
-            "give its interface an IP address: RDMA connections need one. iWARP devices are not supported",
+            "give its interface an IP address: RDMA connections need one",
         )
     };
     let gids: Vec<String> = port.gids.iter().map(|gid| format!("{}: {gid}", gid.index)).collect();
@@ -131,7 +131,12 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
             let (p50, p99) = quantiles(times);
             Check::ok(&check, format!("a fetch takes p50 {}, p99 {}", units::time(p50), units::time(p99)))
         }
-        Err(AttachError::NotToBeHad { why, .. }) => Check::ok(&check, format!("unavailable: {why}")),
+        Err(internal::Unavailable::Unsupported(_, why) | internal::Unavailable::NotConfigured(_, why)) => {
+            Check::ok(&check, format!("unavailable: {why}"))
+        }
+        Err(internal::Unavailable::NoAddress(fault) | internal::Unavailable::Broken { fault, .. }) => {
+            Check::warn(&check, format!("{} ({})", fault.cause.summary(), fault.detail), fault.cause.remedy())
+        }
         Err(error) => {
             let advice = "ROs here will use another transport: check the RW's log and the network";
             Check::warn(&check, error.to_string(), advice)
@@ -139,13 +144,15 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
     }
 }
 
-fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, AttachError> {
-    let link = probe_with_tos(peer, transport, None)?;
+fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, internal::Unavailable> {
+    // Only verbs can fail for the ring buffer, which it locks.
+    let trial = Trial { peer, tos: None, has_ring: transport == Transport::Verbs, is_cancelled: &|| false };
+    let link = trial.prove(transport)?;
     let began = Instant::now();
     let mut times = Vec::with_capacity(FETCHES);
     while times.is_empty() || times.len() < FETCHES && began.elapsed() < FETCHING_MAX {
         let started = Instant::now();
-        let fetched = futures_executor::block_on(link.read(region::PROBE, BELL_WORDS));
+        let fetched = futures_executor::block_on(link.fetch());
         fetched.map_err(|source| AttachError::Link { address: peer.rw.clone(), source })?;
         times.push(started.elapsed());
     }

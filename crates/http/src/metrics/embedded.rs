@@ -1,4 +1,4 @@
-//! Metrics of embedded replicas. They have no labels, because names and ports change with every application restart.
+//! Metrics of embedded replicas. No label names one, because names and ports change with every application restart.
 
 use headwater_protocol::status::EmbeddedStatus;
 
@@ -18,6 +18,11 @@ impl Text {
             "headwater_embedded_lag_bytes",
             "Visible log that the slowest embedded replica has not applied.",
             replicas.iter().map(|replica| replica.lag_bytes).max().unwrap_or(0) as f64,
+        );
+        self.by_rdma_fallback(
+            "headwater_embedded_rdma_fallbacks",
+            "Attached embedded replicas that could use RDMA but do not.",
+            &Vec::from_iter(replicas.iter().map(|replica| replica.rdma_fallback.as_deref())),
         );
     }
 }

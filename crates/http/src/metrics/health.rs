@@ -1,10 +1,18 @@
 //! Metrics of degraded states, memory and the archive.
 
+use headwater_protocol::internal::RdmaFallback;
 use headwater_protocol::status::{NodeReport, ProblemKind};
 
 use super::Text;
 
 impl Text {
+    /// Counts the replicas' `fallbacks` by cause.
+    pub(super) fn by_rdma_fallback(&mut self, name: &str, help: &str, fallbacks: &[Option<&str>]) {
+        let count = |cause| fallbacks.iter().filter(|fallback| **fallback == Some(cause)).count() as f64;
+        let samples = RdmaFallback::ALL.map(|cause| (vec![("cause", cause.name())], count(cause.name())));
+        self.family(name, "gauge", help, samples);
+    }
+
     pub(super) fn health(&mut self, report: &NodeReport) {
         let problems = report.problems();
         let samples = ProblemKind::ALL.iter().filter(|kind| kind.is_local()).map(|kind| {
@@ -43,6 +51,10 @@ impl Text {
         if let Some(ms) = health.and_then(|health| health.staleness_ms) {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
             self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);
+        }
+        if let Some(health) = health.filter(|_| report.upstream.is_some()) {
+            let help = "1 for the cause while the RO could use RDMA but does not, otherwise 0.";
+            self.by_rdma_fallback("headwater_rdma_fallback", help, &[health.rdma_fallback.as_deref()]);
         }
         if let Some(has_archive) = report.has_archive() {
             self.gauge("headwater_archive_configured", "1 if the node has an archive set.", has_archive);

@@ -9,6 +9,7 @@ use super::{
     ReadLeaseState, Role, UpstreamStatus,
 };
 use crate::CommitMode;
+use crate::internal::verbs_reason;
 use crate::replication::Member;
 
 const LAG_MAX_MS: u64 = 1_000;
@@ -300,6 +301,9 @@ impl Findings<'_> {
                     self.add(ReadLeaseMissing, format!("{}; strong reads fetch timestamps", state.name()));
                 }
             }
+        }
+        if ro.health.as_ref().is_some_and(|health| health.rdma_fallback.is_some()) {
+            self.add(RdmaUnused, verbs_reason(&upstream.why).unwrap_or(&upstream.why));
         }
     }
 

@@ -34,4 +34,7 @@ pub struct EmbeddedReplica {
     pub silent_ms: u64,
     /// Whether it holds a read lease, so that commits wait for it.
     pub read_lease: bool,
+    /// Why it does not use RDMA although it could, as in [`HealthStatus::rdma_fallback`](super::HealthStatus).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rdma_fallback: Option<String>,
 }

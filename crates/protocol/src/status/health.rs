@@ -55,6 +55,10 @@ pub struct HealthStatus {
     pub disk_latency_ms: Option<u64>,
     /// On an RO: its latest election, until it has an RW.
     pub election: ElectionStatus,
+    /// On an RO that could use RDMA but does not: `mtu`, `unreachable`, `locked_memory`, `address`, `link_failed` or
+    /// `other`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rdma_fallback: Option<String>,
 }
 
 /// What an RO found when it last tried to elect an RW through etcd.

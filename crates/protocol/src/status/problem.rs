@@ -108,6 +108,8 @@ problem_kinds! {
         "Start the absent members, or remove them with `headwater forget`.";
     ReadLeaseMissing = 23, "read-lease-missing", Warning, "No read lease",
         "Check this RO's link, and the RW's version and `read_lease_duration`.";
+    RdmaUnused = 40, "rdma-unused", Warning, "An RO cannot use RDMA",
+        "Fix the reported cause, and the RO switches by itself. If RDMA is not wanted, set `rdma` to off.";
     Overloaded = 24, "overloaded", Warning, "Requests are rejected as overloaded",
         "Check the flush latency, then reduce the load.";
     ConnectionsRejected = 25, "connections-rejected", Warning, "Connections are rejected",

@@ -5,13 +5,15 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use headwater_attach::{AttachError, Attached, Peer, describe_rw, open_link};
+use headwater_attach::internal::attach_to_rw;
+use headwater_attach::{AttachError, Attached, Peer, describe_rw};
 use headwater_failover::follower::{LocalLog, Verdict};
 use headwater_node::EXIT_DISK_FAILED;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
+use headwater_replica::internal::Switch;
 use headwater_wal::internal::fit_copy_to_quota;
 use headwater_wal::{FileError, LogCopy, OpenError, Words};
 use tracing::{error, info, warn};
@@ -34,11 +36,14 @@ impl Driver {
             machine.redirect(rw);
         }
         if state.too_small.load(Ordering::Relaxed) {
+            self.switcher.cancel_switch();
             return Ok(Event::TooSmall);
         }
         let peer = self.peer(machine.target());
+        let switch = self.switcher.take_switch(&peer);
         let is_empty = self.held.position().received == LastRecord::default();
         if is_empty
+            && switch.is_none()
             && self.task.archive.is_some()
             && machine.may_try_archive()
             && let Ok(rw) = describe_rw(&peer)
@@ -54,7 +59,7 @@ impl Driver {
         let received = self.held.position().received.lsn;
         let mut offer = WithFormats::from(self.held.prefix(state.control.offer(received)));
         offer.last_write = state.last_write();
-        match self.handshake(&peer, offer) {
+        match self.handshake(&peer, offer, switch) {
             None => Ok(Event::Interrupted),
             Some(Ok(attached)) => {
                 // The RW has responded. Any further delay is due to the local disk, and is no reason for a failover.
@@ -93,7 +98,12 @@ impl Driver {
 
     /// Runs the handshake on its own thread, so that a frozen peer delays neither a redirect nor a promotion. `None`
     /// after either. A handshake changes nothing on this node, so an abandoned one just runs into its timeouts.
-    fn handshake(&self, peer: &Peer, offer: WithFormats<ReplicationPosition>) -> Option<Handshake> {
+    fn handshake(
+        &self,
+        peer: &Peer,
+        offer: WithFormats<ReplicationPosition>,
+        switch: Option<Switch>,
+    ) -> Option<Handshake> {
         if peer.rw.is_empty() {
             let source = std::io::Error::other("its address is unknown; set `peers` or `rw`");
             return Some(Err(AttachError::Io { address: "the RW".into(), source }));
@@ -101,9 +111,10 @@ impl Driver {
         let (sender, receiver) = sync_channel(1);
         let (theirs, transport, tos) = (peer.clone(), self.task.transport, self.task.rdma_tos);
         let follower = std::thread::current();
+        let (standby, _superseded) = switch.map(|switch| (switch.standby, switch.superseded)).unzip();
         let run = move || {
             // Without a receiver, this drops the link, which closes it.
-            let _ = sender.send(open_link(&theirs, offer, transport, tos));
+            let _ = sender.send(attach_to_rw(&theirs, offer, transport, tos, standby));
             follower.unpark();
         };
         if let Err(source) = std::thread::Builder::new().name("handshake".into()).spawn(run) {

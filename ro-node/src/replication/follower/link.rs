@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use headwater_attach::{Attached, Peer};
 use headwater_protocol::Lsn;
-use headwater_replica::{Applier, ApplyError, LinkEnd, LogStream, TransportProber, Upstream};
+use headwater_replica::internal::TransportStatus;
+use headwater_replica::{Applier, ApplyError, LinkEnd, LogStream, Upstream};
 use headwater_wal::LogCopy;
 use tracing::info;
 
@@ -23,12 +24,6 @@ pub(super) struct Link {
     pub(super) copy: Option<LogCopy>,
 }
 
-impl Link {
-    pub(super) fn has_better_transport(&self) -> bool {
-        !self.attached.better.is_empty()
-    }
-}
-
 /// A link whose records may not be on the disk yet.
 pub(super) struct EndedLink {
     end: LinkEnd,
@@ -36,13 +31,20 @@ pub(super) struct EndedLink {
     copy: Option<LogCopy>,
 }
 
+impl EndedLink {
+    /// Whether this node has left the link for a standby link.
+    pub(super) fn is_switch(&self) -> bool {
+        matches!(self.end, LinkEnd::BetterTransport)
+    }
+}
+
 impl Driver {
     /// Follows one link to its end.
-    pub(super) fn stream(&mut self, link: Link, probe_interval: Duration) -> Event {
+    pub(super) fn stream(&mut self, link: Link) -> Event {
         let Link { peer, attached, copy } = link;
         let (state, began, position) = (self.task.state.clone(), Instant::now(), self.held.position());
         let upstream = self.open_upstream(&attached, copy);
-        let Attached { log_region, welcome, why, better, .. } = attached;
+        let Attached { log_region, welcome, why, .. } = &attached;
         info!(
             target: LOG_TARGET,
             rw = %welcome.address, transport = %upstream.link.transport(), epoch = %welcome.history.epoch(),
@@ -51,16 +53,27 @@ impl Driver {
         self.logged_failures.clear();
         *self.shared.region.lock() = Some(log_region.clone());
         let (cluster_id, commit) = (Some(welcome.cluster_id), Some(welcome.commit));
-        let info = LinkInfo { cluster_id, rw_address: welcome.address.clone(), commit, why };
+        let info = LinkInfo {
+            cluster_id,
+            rw_address: welcome.address.clone(),
+            commit,
+            why: why.clone(),
+            rdma_fallback: None,
+        };
         state.set_link(Some(upstream.clone()), |status| *status = info);
         // A promise made since the handshake could not close this link, which was not yet visible.
         state.close_superseded_link();
 
         let mut stream =
-            LogStream::new(&state, &upstream, &log_region, position, welcome.ring_bytes, welcome.lease())
+            LogStream::new(&state, &upstream, log_region, position, welcome.ring_bytes, welcome.lease())
                 .with_busy_poll(self.task.busy_poll);
+        let report = |TransportStatus { why, fallback }| {
+            let mut info = state.link_info.lock();
+            info.why = why;
+            info.rdma_fallback = fallback;
+        };
         let end =
-            stream.run(|| self.shared.stop.is_stopped(), TransportProber::new(&peer, better, probe_interval));
+            self.switcher.stream(&mut stream, &peer, &attached, || self.shared.stop.is_stopped(), report);
 
         let (held, copy, failed) = upstream.pipeline.close();
         self.held = held;
@@ -74,9 +87,17 @@ impl Driver {
             "link to the RW closed"
         );
         state.flushing.send_replace(true);
-        state.set_link(None, |status| status.why = end.to_string());
-        upstream.link.close();
-        Event::Detached(EndedLink { end, lasted: began.elapsed(), copy })
+        state.set_link(None, |status| {
+            status.why = end.to_string();
+            status.rdma_fallback = None;
+        });
+        let ended = EndedLink { end, lasted: began.elapsed(), copy };
+        // The attach with the standby link closes a superseded one.
+        if !ended.is_switch() {
+            self.switcher.cancel_switch();
+            upstream.link.close();
+        }
+        Event::Detached(ended)
     }
 
     /// Moves the log into a new apply pipeline.
@@ -99,6 +120,6 @@ impl Driver {
             return Err(error.into());
         }
         self.await_outcome();
-        Ok(Event::Flushed { lasted, left_for_better: matches!(end, LinkEnd::BetterTransport) })
+        Ok(Event::Flushed { lasted, is_switch: matches!(end, LinkEnd::BetterTransport) })
     }
 }

@@ -12,9 +12,6 @@ use super::link::{EndedLink, Link};
 /// The shortest and the longest pause between two handshakes.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// The shortest and the longest interval between two probes for a better transport.
-const PROBE_MIN: Duration = Duration::from_secs(10);
-const PROBE_MAX: Duration = Duration::from_secs(320);
 
 /// What the follower does.
 pub(super) enum Step {
@@ -57,7 +54,7 @@ pub(super) enum Event {
     /// The link has ended.
     Detached(EndedLink),
     /// The log of a link is on the disk.
-    Flushed { lasted: Duration, left_for_better: bool },
+    Flushed { lasted: Duration, is_switch: bool },
     /// The state has reached a checkpoint of the RW at `rw`.
     Rebuilt { rw: String },
     /// No checkpoint could be fetched.
@@ -76,13 +73,10 @@ pub(super) struct Machine {
     has_log: bool,
     /// Whether the next rebuild tries the archive. Only one per link does, as that checkpoint may be too old as well.
     tries_archive: bool,
-    left_for_better: bool,
     /// The backoff after failed handshakes and rebuilds.
     retry: Backoff,
     /// The backoff after links that lasted no longer than [`RETRY_MAX`].
     short_link: Backoff,
-    /// Grows whenever a probe succeeds but the switch fails, because each switch interrupts strong reads.
-    probe: Backoff,
 }
 
 impl Machine {
@@ -92,10 +86,8 @@ impl Machine {
             tries_seed: false,
             has_log,
             tries_archive: true,
-            left_for_better: false,
             retry: Backoff::new(RETRY_MIN, RETRY_MAX),
             short_link: Backoff::new(RETRY_MIN, RETRY_MAX),
-            probe: Backoff::new(PROBE_MIN, PROBE_MAX),
         }
     }
 
@@ -116,20 +108,11 @@ impl Machine {
         std::mem::take(&mut self.tries_archive)
     }
 
-    pub(super) fn probe_interval(&self) -> Duration {
-        self.probe.current()
-    }
-
     pub(super) fn next(&mut self, event: Event) -> Result<Step, FollowError> {
         Ok(match event {
             Event::Attached { rw, link } => {
                 self.found(rw);
                 self.tries_archive = true;
-                if self.left_for_better && link.has_better_transport() {
-                    self.probe.advance();
-                } else {
-                    self.probe.reset();
-                }
                 Step::Stream(link)
             }
             Event::Forked { rw } | Event::Rebuilt { rw } => {
@@ -143,9 +126,8 @@ impl Machine {
             Event::TooSmall => Step::Pause(Duration::MAX),
             Event::Promised | Event::RebuildFailed => Step::Pause(self.retry.advance()),
             Event::Detached(ended) => Step::Flush(ended),
-            Event::Flushed { lasted, left_for_better } => {
-                self.left_for_better = left_for_better;
-                if lasted > RETRY_MAX {
+            Event::Flushed { lasted, is_switch } => {
+                if lasted > RETRY_MAX || is_switch {
                     self.short_link.reset();
                     Step::Attach
                 } else {

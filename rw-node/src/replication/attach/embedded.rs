@@ -9,13 +9,15 @@ use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
 use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, RECEIPTS, WithFormats};
-use headwater_protocol::replication::{Attach, Hello, Refusal, STEP_MAX, ToRo, ToRw, Transport, send};
+use headwater_protocol::internal::WithStandby;
+use headwater_protocol::replication::{Attach, Hello, Refusal, STEP_MAX, ToRw, Transport, send};
 use headwater_protocol::{LastRecord, receipt};
 use headwater_security::Wire;
 use headwater_shard_log::copy;
 use tracing::info;
 use uuid::{Builder, Uuid, Version};
 
+use super::standby::Charge;
 use super::{AttachError, Attacher, LOG_TARGET, Stream, next_request};
 
 /// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
@@ -46,29 +48,38 @@ impl Attacher {
         let mut welcome = self.welcome.clone();
         (welcome.members, welcome.shm_socket) = (self.members.list(), shm_socket);
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        // A verbs link takes twice as much: a staging buffer, a read buffer and two event channels.
+        // A verbs link takes twice as much: a staging buffer, a read buffer and two event channels. The replica then
+        // attaches with it in another handshake.
         if !welcome.verbs.is_empty()
-            && let Err(why) = self.reserve()
+            && let Err(why) = self.reserve().and_then(|_link| self.reserve())
         {
             (welcome.verbs, welcome.no_verbs) = (Vec::new(), why);
         }
-        send(&mut stream, &WithFormats::new(ToRo::Welcome(Box::new(welcome)), formats))?;
+        send(&mut stream, &WithFormats::new(self.welcome_message(welcome), formats))?;
 
-        let request = next_request(&mut stream, MESSAGE_BYTES_MAX)?;
-        // Not a refusal, after which the replica would try no other transport.
-        let for_verbs = match &request {
-            Some(Request::Link(ToRw::Probe { transport } | ToRw::Attach(Attach { transport, .. })))
+        let Some(WithStandby { value: request, standby: wants_standby, link: token, .. }) =
+            next_request(&mut stream, MESSAGE_BYTES_MAX)?
+        else {
+            return Ok(());
+        };
+        let mut standby = self.standby.take(token, &hello)?;
+        let for_verbs: Option<Charge> = match (&mut standby, &request) {
+            (Some(standby), _) => standby.charge.take(),
+            (None, Request::Link(ToRw::Probe { transport } | ToRw::Attach(Attach { transport, .. })))
                 if *transport == Transport::Verbs =>
             {
-                Some(self.reserve().map_err(io::Error::other)?)
+                // Not a refusal, after which the replica would try no other transport.
+                Some(Box::new(self.reserve().map_err(io::Error::other)?))
             }
             _ => None,
         };
         match request {
-            None => Ok(()),
-            Some(Request::Copy(selection)) => Ok(self.send_copy(&hello, &selection, format, stream)?),
-            Some(Request::Link(ToRw::Probe { transport })) => self.probe(stream, transport),
-            Some(Request::Link(ToRw::Attach(attach)))
+            Request::Copy(selection) => Ok(self.send_copy(&hello, &selection, format, stream)?),
+            Request::Link(ToRw::Probe { transport }) if wants_standby => {
+                self.stand_by(stream, &hello, transport, for_verbs)
+            }
+            Request::Link(ToRw::Probe { transport }) => self.probe(stream, transport),
+            Request::Link(ToRw::Attach(attach))
                 if self.precedes_unreadable(&attach.stand.applied, format) =>
             {
                 let why = format!(
@@ -76,8 +87,8 @@ impl Attacher {
                 );
                 self.refuse(&mut stream, Refusal::TooFarBack, why)
             }
-            Some(Request::Link(ToRw::Attach(attach))) => {
-                let (shipper, start) = self.open(stream, hello, 0, attach, None)?;
+            Request::Link(ToRw::Attach(attach)) => {
+                let (shipper, start) = self.open(stream, hello, 0, attach, None, standby)?;
                 let replica = shipper.replica.clone();
                 let added = self.committer.replicas.embedded.add(&replica, move || {
                     shipper.run(start);
@@ -85,7 +96,7 @@ impl Attacher {
                 });
                 Ok(added.inspect_err(|_| replica.link.close())?)
             }
-            Some(_) => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
+            _ => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         }
     }
 

@@ -2,10 +2,11 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_protocol::replication::{STEP_MAX, receive};
-use headwater_security::Wire;
+use headwater_security::{Access, Wire};
 use serde::de::DeserializeOwned;
 
 /// How long an RO may take to allocate its ring buffer.
@@ -20,6 +21,14 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
+    /// The rights of the connection's user, if they can be revoked.
+    pub(super) fn access(&self) -> Option<Arc<Access>> {
+        match self {
+            Stream::Tcp(wire) | Stream::Embedded(wire, _) => wire.access(),
+            Stream::Unix(_) => None,
+        }
+    }
+
     pub(super) fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
         match self {
             Stream::Tcp(stream) | Stream::Embedded(stream, _) => {

@@ -5,7 +5,8 @@ use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
-use headwater_attach::{Attached, open_link};
+use headwater_attach::Attached;
+use headwater_attach::internal::attach_to_rw;
 use headwater_client::{ClientError, CommitMode};
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
@@ -22,7 +23,7 @@ use crate::fixtures::embedded::{assert_local, over, peer, start};
 use crate::fixtures::read_leases::grants;
 
 fn attach(peer: &Peer, transport: Choice) -> Attached {
-    open_link(peer, ReplicationPosition::default(), transport, None).unwrap().value
+    attach_to_rw(peer, ReplicationPosition::default(), transport, None, None).unwrap().value
 }
 
 /// Starts a handshake, and returns the RW's first message.
@@ -90,10 +91,15 @@ async fn m1_absurd_positions_do_not_affect_the_rw() {
             chain: 1,
             time_ms: 0,
         };
-        let error =
-            open_link(&peer, ReplicationPosition { applied: last, received: last }, Choice::Tcp, None)
-                .err()
-                .unwrap();
+        let error = attach_to_rw(
+            &peer,
+            ReplicationPosition { applied: last, received: last },
+            Choice::Tcp,
+            None,
+            None,
+        )
+        .err()
+        .unwrap();
         assert!(error.is_divergence() || error.is_too_far_back(), "{last:?}: {error}");
     }
     let _stalled = attach(&peer, Choice::Shm);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use headwater_attach::open_link;
+use headwater_attach::internal::attach_to_rw;
 use headwater_client::CommitMode;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::ReplicationPosition;
@@ -21,7 +21,7 @@ async fn m2_a_record_is_shipped_before_it_commits() {
         let (_, committed) = writer.append(&shard("s"), "first".into()).await.unwrap();
         let links = Vec::from_iter((0..replicas).map(|_| {
             peer.hello.node = uuid::Uuid::new_v4();
-            open_link(&peer, ReplicationPosition::default(), Choice::Shm, None).unwrap().value
+            attach_to_rw(&peer, ReplicationPosition::default(), Choice::Shm, None, None).unwrap().value
         }));
         let words = |word: usize| {
             Vec::from_iter(links.iter().map(|link| link.log_region.words()[word].load(Ordering::Acquire)))

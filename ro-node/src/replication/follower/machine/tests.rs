@@ -51,8 +51,9 @@ fn pauses_double_until_there_is_progress() {
     assert_eq!(pause_ms(&mut machine, Event::Rebuilt { rw: "a".into() }), 0);
     assert_eq!(pause_ms(&mut machine, failed()), 50);
 
-    let link = |ms| Event::Flushed { lasted: Duration::from_millis(ms), left_for_better: false };
+    let link = |ms| Event::Flushed { lasted: Duration::from_millis(ms), is_switch: false };
     assert_eq!([5, 5, 5, 2000, 5].map(|ms| pause_ms(&mut machine, link(ms))), [50, 100, 200, 0, 50]);
+    assert_eq!(pause_ms(&mut machine, Event::Flushed { lasted: Duration::ZERO, is_switch: true }), 0);
 }
 
 #[test]

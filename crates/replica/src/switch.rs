@@ -1,0 +1,247 @@
+//! Switches a replica to a better transport (S6): proves a standby link beside the current one, and reports why
+//! RDMA is not used meanwhile.
+
+mod schedule;
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
+use std::time::{Duration, Instant};
+
+use headwater_attach::internal::{
+    RdmaFault, StandbyLink, Superseded, Unavailable, prove_preferred, transport_of,
+};
+use headwater_attach::{Attached, Peer, PreferredTransport};
+use headwater_protocol::Epoch;
+use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
+use headwater_protocol::regions::region;
+use headwater_protocol::replication::Transport;
+use headwater_rdma::Region;
+use tracing::{debug, warn};
+
+use self::schedule::{Ending, Schedule};
+use crate::stream::{LinkEnd, LogStream};
+use crate::upstream::Upstream;
+
+/// Why a replica does not use a better transport, for its status.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TransportStatus {
+    /// The reason for each better transport; empty if there is none.
+    pub why: String,
+    /// Set if the replica could use RDMA.
+    pub fallback: Option<RdmaFallback>,
+}
+
+/// A proven link, to attach with next.
+pub struct Switch {
+    /// The link.
+    pub standby: StandbyLink,
+    /// The link that it replaces. Drop it after the attach.
+    pub superseded: Superseded,
+}
+
+/// What a replica remembers of better transports, from one link to the next.
+#[derive(Default)]
+pub struct Switcher {
+    schedule: Schedule,
+    /// The latest reason for not using verbs, if a trial or a link has given one.
+    obstacle: Option<Obstacle>,
+    /// The transport of the standby link with which the replica is attaching.
+    expected: Option<Transport>,
+    /// The last link, if the replica had switched to it.
+    ended: Option<EndedLink>,
+    /// The RW's address, and the switch.
+    ready: Option<(String, Switch)>,
+}
+
+#[derive(Clone)]
+struct Obstacle {
+    reason: String,
+    fallback: Option<RdmaFallback>,
+}
+
+struct EndedLink {
+    transport: Transport,
+    epoch: Epoch,
+    ending: Ending,
+    reason: String,
+}
+
+/// A standby link, or else the error of verbs, if that was tried.
+type Outcome = Result<StandbyLink, Option<Unavailable>>;
+
+impl Switcher {
+    /// Takes the switch for which the last link has ended, unless the replica now attaches to another RW.
+    pub fn take_switch(&mut self, peer: &Peer) -> Option<Switch> {
+        let (rw, switch) = self.ready.take()?;
+        self.expected = (rw == peer.rw).then(|| switch.standby.transport());
+        self.expected.map(|_| switch)
+    }
+
+    /// Drops a switch that the last link's end has overtaken.
+    pub fn cancel_switch(&mut self) {
+        self.ready = None;
+    }
+
+    /// Streams the log of `attached` until the link ends, or until a standby link is proven. Calls `report` at the
+    /// start, and whenever the status changes.
+    ///
+    /// After [`LinkEnd::BetterTransport`], the caller leaves the link open, because the [`Switch`] closes it.
+    pub fn stream(
+        &mut self,
+        stream: &mut LogStream<'_>,
+        peer: &Peer,
+        attached: &Attached,
+        stop: impl FnMut() -> bool,
+        mut report: impl FnMut(TransportStatus),
+    ) -> LinkEnd {
+        let upstream = stream.upstream();
+        let began = Instant::now();
+        let epoch = attached.welcome.history.epoch();
+        let switched_to = self.begin(attached, epoch);
+        let mut trials = Trials { peer, attached, due: began + self.schedule.after_attach(), running: None };
+        self.publish(attached, &mut report);
+        let mut proven = None;
+        let end = stream.run_until(stop, || {
+            match trials.poll() {
+                None => {}
+                Some(Ok(standby)) => proven = Some(standby),
+                Some(Err(error)) => {
+                    trials.due = Instant::now() + self.schedule.after_failed_trial();
+                    if let Some(error) = error {
+                        self.record(&error);
+                        self.publish(attached, &mut report);
+                    }
+                }
+            }
+            proven.is_some()
+        });
+        self.ended = switched_to.map(|transport| EndedLink {
+            transport,
+            epoch,
+            ending: ending(&end, upstream, began.elapsed()),
+            reason: end.to_string(),
+        });
+        if let Some(standby) = proven {
+            let superseded = Superseded(attached.link.clone());
+            self.ready = Some((peer.rw.clone(), Switch { standby, superseded }));
+        }
+        end
+    }
+
+    /// Judges the previous link. Returns the transport of the new one, if it is the result of a switch.
+    fn begin(&mut self, attached: &Attached, epoch: Epoch) -> Option<Transport> {
+        let better = |transport| attached.better.iter().any(|better| transport_of(*better) == transport);
+        let expected = self.expected.take();
+        let ended = match expected {
+            Some(transport) if better(transport) => {
+                let ending = Ending { lasted: Duration::ZERO, was_intended: false, had_lease: false };
+                Some(EndedLink { transport, epoch, ending, reason: "the attach with it failed".into() })
+            }
+            _ => self.ended.take(),
+        };
+        if let Some(ended) = ended
+            && self.schedule.link_ended(ended.ending, ended.epoch != epoch)
+            && ended.transport == Transport::Verbs
+        {
+            let fault = RdmaFault { cause: RdmaFallback::LinkFailed, detail: ended.reason };
+            self.set_obstacle(fault.to_string(), Some(fault.cause));
+        }
+        if !better(Transport::Verbs) {
+            self.obstacle = None;
+        }
+        expected.filter(|transport| !better(*transport))
+    }
+
+    fn record(&mut self, error: &Unavailable) {
+        match (error, &self.obstacle) {
+            // A failed handshake says nothing new about the fabric.
+            (Unavailable::Failed(_), Some(Obstacle { fallback: Some(_), .. })) => {}
+            _ => self.set_obstacle(error.to_string(), error.fallback()),
+        }
+    }
+
+    fn set_obstacle(&mut self, reason: String, fallback: Option<RdmaFallback>) {
+        if fallback.is_some() && self.obstacle.as_ref().is_none_or(|known| known.fallback != fallback) {
+            warn!(%reason, "cannot use RDMA; replicating over tcp");
+        }
+        self.obstacle = Some(Obstacle { reason, fallback });
+    }
+
+    /// Reports the status to the caller and to the RW.
+    fn publish(&self, attached: &Attached, report: &mut impl FnMut(TransportStatus)) {
+        let Some(Obstacle { reason, fallback }) = &self.obstacle else {
+            return report(TransportStatus { why: attached.why.clone(), fallback: None });
+        };
+        report(TransportStatus { why: with_verbs_reason(&attached.why, reason), fallback: *fallback });
+        // The stream notices a failed link itself.
+        let _ =
+            attached.link.write(region::PROGRESS, RDMA_FALLBACK, &[fallback.map_or(0, |cause| cause as u64)]);
+    }
+}
+
+fn ending(end: &LinkEnd, upstream: &Upstream, lasted: Duration) -> Ending {
+    let was_intended = matches!(end, LinkEnd::BetterTransport | LinkEnd::ShutDown);
+    Ending { lasted, was_intended, had_lease: upstream.lease_left_us() > 0 }
+}
+
+/// The trials beside one link. At most one runs at a time, on its own thread.
+struct Trials<'a> {
+    peer: &'a Peer,
+    attached: &'a Attached,
+    due: Instant,
+    /// The running trial's outcome. It is cancelled when the `Arc` is dropped.
+    running: Option<(Receiver<Outcome>, Arc<()>)>,
+}
+
+impl Trials<'_> {
+    /// The outcome of a trial that has ended. Starts one if it is due, and never blocks.
+    #[inline]
+    fn poll(&mut self) -> Option<Outcome> {
+        if self.attached.better.is_empty() {
+            return None;
+        }
+        let Some((outcome, _)) = &self.running else {
+            if self.due <= Instant::now() {
+                self.start();
+            }
+            return None;
+        };
+        let outcome = match outcome.try_recv() {
+            Err(TryRecvError::Empty) => return None,
+            received => received.unwrap_or(Err(None)),
+        };
+        self.running = None;
+        Some(outcome)
+    }
+
+    #[cold]
+    fn start(&mut self) {
+        let (sender, outcome) = sync_channel(1);
+        let wanted = Arc::new(());
+        let is_wanted = Arc::downgrade(&wanted);
+        let peer = self.peer.clone();
+        let better = self.attached.better.clone();
+        // Weak, so that a slow trial does not keep the ring buffer of an ended link.
+        let doorbell: std::sync::Weak<Region> = Arc::downgrade(&self.attached.log_region);
+        let run = move || {
+            // Without a receiver, this drops the link, which closes it.
+            let _ = sender.send(try_each(&peer, &better, &|| is_wanted.strong_count() == 0));
+            doorbell.upgrade().inspect(|doorbell| doorbell.ring());
+        };
+        // If no thread starts, the sender is dropped, which counts as a failed trial.
+        let _ = std::thread::Builder::new().name("transport-trial".into()).spawn(run);
+        self.running = Some((outcome, wanted));
+    }
+}
+
+fn try_each(peer: &Peer, better: &[PreferredTransport], is_cancelled: &dyn Fn() -> bool) -> Outcome {
+    let mut of_verbs = None;
+    for &preferred in better.iter().take_while(|_| !is_cancelled()) {
+        match prove_preferred(peer, preferred, is_cancelled) {
+            Ok(standby) => return Ok(standby),
+            Err(error) if transport_of(preferred) == Transport::Verbs => of_verbs = Some(error),
+            Err(error) => debug!(%error, "shared memory is still unavailable"),
+        }
+    }
+    Err(of_verbs)
+}
