@@ -2,6 +2,7 @@
 
 mod applications;
 mod data;
+mod fabric;
 mod failover;
 mod restarts;
 mod resume;
@@ -18,7 +19,7 @@ use crate::report::{self, Column, Column::*, Table};
 use crate::results::{Figure::*, MIB, WRITE_RATE};
 use crate::servers::programs_dir;
 use crate::targets::{Target, at_least, at_most};
-use crate::{Result, raw};
+use crate::{Result, raw, soft_roce};
 
 /// How long a cluster must keep its RW on a saturated host.
 const CPU_LOAD: Duration = Duration::from_secs(20 * 60);
@@ -44,6 +45,9 @@ pub(crate) struct Args {
     /// File for the raw results, one JSON object per line; it is overwritten
     #[arg(long, value_name = "FILE", default_value = "target/measure-recovery.jsonl")]
     raw: PathBuf,
+    /// Set by the runner itself, when it runs in the soft-RoCE machine
+    #[arg(long, hide = true)]
+    guest: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,6 +60,8 @@ enum Part {
     Clients,
     /// Twenty minutes beside busy threads, which must cause no failover; runs only on request
     CpuLoad,
+    /// A switch from tcp to verbs, and a failover while RoCE packets are dropped, on soft-RoCE; runs only on request
+    Fabric,
 }
 
 const COLUMNS: &[Column] = &[
@@ -68,6 +74,8 @@ const COLUMNS: &[Column] = &[
     Range("RW to first write, s", Field("/rw_s")),
     Range("RO to first strong read, s", Field("/ro_s")),
     Range("longest time without an acknowledged write, s", Field("/outage_s")),
+    Range("longest pause of commits, s", Field("/commit_pause_s")),
+    Range("longest pause of strong reads, s", Field("/read_pause_s")),
     Range("Rust, s", Field("/rust_s")),
     Range("Python, s", Field("/python_s")),
     Range("HTTP, s", Field("/http_s")),
@@ -81,6 +89,7 @@ const TABLES: &[Table] = &[
     Table("Restarts", "restart", &[COLUMNS]),
     Table("Faults", "fault|CPU load", &[COLUMNS]),
     Table("From the new RW's first write until a client resumes", "clients", &[COLUMNS]),
+    Table("On soft-RoCE", "switch|failover to tcp", &[COLUMNS]),
 ];
 const TARGETS: &[Target] = &[
     at_least(0.8, "writes/s: checkpoint / none").on(
@@ -100,9 +109,21 @@ const TARGETS: &[Target] = &[
     at_most(1.0, "SQL pool with forwarding resumes, s")
         .on("clients", "", Field("/forwarded_sql_s"))
         .in_every_round(),
+    at_most(1.0, "pause of commits / lease")
+        .on("switch", "", Per("/commit_pause_s", "/lease_s"))
+        .in_every_round(),
+    at_most(1.0, "pause of strong reads / lease")
+        .on("switch", "", Per("/read_pause_s", "/lease_s"))
+        .in_every_round(),
+    at_most(0.0, "failed requests").on("switch", "", Field("/errors")).in_every_round(),
+    at_most(1.1, "failover: RoCE dropped / rdma off").on(
+        "failover to tcp",
+        "RoCE dropped",
+        Ratio("/outage_s", "rdma off"),
+    ),
 ];
 
-pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw }: &Args) -> Result {
+pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw, guest }: &Args) -> Result {
     if python.is_some() && *only != Some(Part::Clients) {
         return Err("--python needs --only clients".into());
     }
@@ -115,6 +136,11 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw }: &Args) 
             None | Some(Part::Failover) => failover::measure(run, faults, rounds.get()).await,
             Some(Part::Clients) => resume::measure(run, python.as_deref(), rounds.get()).await,
             Some(Part::CpuLoad) => failover::survive_cpu_load(run, CPU_LOAD).await,
+            Some(Part::Fabric) if *guest => fabric::measure(run, rounds.get()).await,
+            Some(Part::Fabric) => {
+                let command = ["measure-recovery", &rounds.to_string(), "--only", "fabric", "--guest"];
+                soft_roce::delegate(run, &command, raw::from_plain)
+            }
             Some(Part::Restart) => Ok(()),
         }
     })?;

@@ -143,7 +143,11 @@ async fn outage(fault: Fault, round: usize) -> Result<Value> {
 }
 
 /// Writes until `is_last` accepts the node that has acknowledged a write. Returns the longest time without one.
-async fn longest_gap(cluster: &Headwater, entry: Bytes, is_last: impl Fn(usize) -> bool) -> Duration {
+pub(super) async fn longest_gap(
+    cluster: &Headwater,
+    entry: Bytes,
+    is_last: impl Fn(usize) -> bool,
+) -> Duration {
     let (mut node, mut head, mut connection) = (0, None, None);
     let (mut acknowledged, mut longest) = (Instant::now(), Duration::ZERO);
     loop {
