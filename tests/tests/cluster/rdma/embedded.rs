@@ -4,7 +4,8 @@ use std::time::Duration;
 use std::{fs, process};
 
 use futures_util::FutureExt;
-use headwater_attach::{AttachError, open_link};
+use headwater_attach::AttachError;
+use headwater_attach::internal::attach_to_rw;
 use headwater_client::Promotion;
 use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, blocking};
 use headwater_harness::application::{PROGRAM, until_local};
@@ -91,7 +92,7 @@ async fn the_rw_charges_a_link_for_its_six_files() {
     peer.rdma = verbs().rdma;
     let mut attach = || {
         peer.hello.node = uuid::Uuid::new_v4();
-        open_link(&peer, ReplicationPosition::default(), Choice::Verbs, None)
+        attach_to_rw(&peer, ReplicationPosition::default(), Choice::Verbs, None, None)
     };
     let files = async || {
         let is_settled = async || threads::named(cluster.rw.pid(), &["attach"]).is_empty().then_some(());
