@@ -84,6 +84,7 @@ mod security;
 mod settings;
 mod shipping;
 mod skips;
+mod standby_links;
 mod stop;
 mod fixtures;
 mod topics;

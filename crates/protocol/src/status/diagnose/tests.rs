@@ -103,6 +103,7 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("ro", json!({ "/upstream/lag_ms": 2000, "/upstream/lease_ms": 0 }), &[Lagging]),
         ("ro", json!({ "/upstream/lag_ms": null }), &[Lagging]),
         ("ro", json!({ "/read_lease/state": "suspended" }), &[ReadLeaseMissing]),
+        ("ro", json!({ "/health/rdma_fallback": "mtu" }), &[RdmaUnused]),
     ];
     for (role, changes, expected) in cases {
         assert_eq!(kinds(&node(role, changes).problems()), *expected, "{role} {changes}");
