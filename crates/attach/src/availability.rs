@@ -19,6 +19,10 @@ use crate::handshake::Handshake;
 /// The timeout for resolving an RDMA route to one address.
 const ROUTE_MAX: Duration = Duration::from_secs(2);
 
+/// The RDMA MTU of a port without jumbo frames. A link with an older RW uses no more, because that RW neither reports
+/// its MTU nor proves large transfers.
+const STANDARD_ETHERNET_MTU: u32 = 1024;
+
 /// Why a transport cannot be used.
 #[derive(Debug, Error)]
 pub enum Unavailable {
@@ -89,7 +93,7 @@ pub(crate) fn shm_socket(welcome: &Welcome) -> Result<&str, Unavailable> {
 pub(crate) struct Path {
     pub(crate) to: SocketAddr,
     from: Option<IpAddr>,
-    /// The MTU of the RW's port, if the RW has reported it.
+    /// The MTU of the RW's port.
     mtu: Option<u32>,
 }
 
@@ -150,7 +154,10 @@ pub(crate) fn paths<S>(peer: &Peer, handshake: &Handshake<S>) -> Result<Vec<Path
             false => Unavailable::NotConfigured(Transport::Verbs, detail),
         });
     }
-    let mtu = |to: SocketAddr| handshake.fabric.as_ref()?.mtus.get(&to.ip()).copied();
+    let mtu = |to: SocketAddr| match &handshake.fabric {
+        Some(fabric) => fabric.mtus.get(&to.ip()).copied(),
+        None => Some(STANDARD_ETHERNET_MTU),
+    };
     Ok(routes.into_iter().map(|(to, from)| Path { to, from, mtu: mtu(to) }).collect())
 }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use headwater_protocol::formats::{Formats, WithFormats};
+use headwater_protocol::internal::with_verbs_reason;
 use headwater_protocol::replication::{ReplicationPosition, ToRw, Transport, Welcome};
 use headwater_rdma::Link;
 
@@ -31,7 +32,12 @@ pub fn open_link(
         // After a slow trial, the RW may have closed the first link for its silence.
         Some(trial) => {
             drop(attached);
-            attach_to_rw(peer, position, choice, tos, trial.ok())
+            let reason = trial.as_ref().err().map(ToString::to_string);
+            let mut attached = attach_to_rw(peer, position, choice, tos, trial.ok())?;
+            if let Some(reason) = reason {
+                attached.value.why = with_verbs_reason(&attached.value.why, &reason);
+            }
+            Ok(attached)
         }
     }
 }
@@ -113,7 +119,7 @@ impl Partial<'_> {
 }
 
 impl PreferredTransport {
-    /// Whether a link over the transport works now. Can take several seconds.
+    /// Whether a link over the transport works now. Allocates a ring buffer, and can take several seconds.
     #[deprecated(note = "use `headwater doctor`")]
     #[doc(hidden)]
     pub fn is_available(self, peer: &Peer) -> bool {

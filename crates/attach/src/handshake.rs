@@ -31,6 +31,7 @@ pub(crate) struct Handshake<S> {
     /// What came with the member list in `welcome`.
     pub(crate) extensions: WithFormats<()>,
     pub(crate) fabric: Option<Fabric>,
+    pub(crate) has_standby_links: bool,
 }
 
 impl<S: Read + Write> Handshake<S> {
@@ -43,7 +44,7 @@ impl<S: Read + Write> Handshake<S> {
         let request = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
         let response = exchange(&mut stream, address, &request)?;
         let extensions = response.with(());
-        let WithStandby { value: response, fabric, .. } = response.value;
+        let WithStandby { value: response, fabric, standby: has_standby_links, .. } = response.value;
         match response {
             ToRo::Welcome(_) if hello.is_embedded() && extensions.formats.of(hello.node) == FIRST => {
                 Err(AttachError::Refused {
@@ -66,6 +67,7 @@ impl<S: Read + Write> Handshake<S> {
                         welcome: *welcome,
                         extensions,
                         fabric,
+                        has_standby_links,
                     }),
                     Some(what) => Err(AttachError::Nonsense { address: address.to_owned(), what }),
                 }

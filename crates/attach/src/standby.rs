@@ -7,7 +7,7 @@ use headwater_protocol::internal::{PROOF_REGION, RdmaFallback, WithStandby};
 use headwater_protocol::regions::{BELL_WORDS, region};
 use headwater_protocol::replication::{STEP_MAX, ToRw, Transport};
 use headwater_rdma::internal::{ProofError, Stage, prove};
-use headwater_rdma::{Link, LinkError, Read};
+use headwater_rdma::{Link, Read};
 use headwater_security::Wire;
 
 use crate::availability::{Path, Unavailable, check_own_device, paths};
@@ -33,17 +33,25 @@ impl StandbyLink {
         self.transport
     }
 
+    /// False if the RW is too old for the transfers of the proof.
+    pub fn is_fully_proven(&self) -> bool {
+        self.can_attach
+    }
+
+    /// Whether the link has closed since its proof.
+    pub fn is_closed(&self) -> bool {
+        self.opened.link.closed()
+    }
+
     /// Reads a word of the RW's memory, as a strong read does.
     pub fn fetch(&self) -> Read {
         self.opened.link.read(if self.can_attach { region::TIMESTAMPS } else { region::PROBE }, BELL_WORDS)
     }
 
     fn prove(opened: Opened, transport: Transport, path: Option<Path>) -> Result<StandbyLink, ProofError> {
-        let own = opened.region(PROOF_REGION).expect("a standby link exports a region for the proof");
-        let can_attach = match prove(&*opened.link, own, PROOF_REGION, STEP_MAX) {
-            Err(ProofError { source: LinkError::NoSuchRegion { .. }, .. }) => false,
-            proven => proven.map(|()| true)?,
-        };
+        let own = opened.region(PROOF_REGION);
+        own.map_or(Ok(()), |own| prove(&*opened.link, own, PROOF_REGION, STEP_MAX))?;
+        let can_attach = own.is_some();
         let standby = StandbyLink { opened, transport, path, can_attach };
         let fetched = futures_executor::block_on(standby.fetch());
         fetched.map(|_| standby).map_err(|source| ProofError { stage: Stage::Small, source })
@@ -77,10 +85,11 @@ impl Trial<'_> {
         first: Handshake<Wire>,
         transport: Transport,
     ) -> Result<StandbyLink, Unavailable> {
+        let request = self.request(transport, &first);
         let opened = match transport {
             Transport::Verbs => return self.over_verbs(first),
-            Transport::Shm => self.request(transport).over_shm(self.peer, &first.into_welcome())?,
-            Transport::Tcp => self.request(transport).over_tcp(self.peer, first)?,
+            Transport::Shm => request.over_shm(self.peer, &first.into_welcome())?,
+            Transport::Tcp => request.over_tcp(self.peer, first)?,
         };
         StandbyLink::prove(opened, transport, None)
             .map_err(|error| AttachError::link(&self.peer.rw)(error.source).into())
@@ -118,7 +127,7 @@ impl Trial<'_> {
             Err(fault) => return Ok(Err(fault)),
         };
         let handshake = unused.take().map_or_else(|| connect_tcp(self.peer), Ok)?;
-        Ok(match self.request(Transport::Verbs).over_verbs(self.peer, handshake, route) {
+        Ok(match self.request(Transport::Verbs, &handshake).over_verbs(self.peer, handshake, route) {
             Ok(opened) => StandbyLink::prove(opened, Transport::Verbs, Some(path))
                 .map_err(|error| RdmaFault::of_proof(&error)),
             Err(AttachError::Link { source, .. }) => Err(RdmaFault::of_setup(&source)),
@@ -126,8 +135,9 @@ impl Trial<'_> {
         })
     }
 
-    fn request(self, transport: Transport) -> LinkRequest {
-        let message = WithStandby { standby: true, ..ToRw::Probe { transport }.into() };
+    fn request(self, transport: Transport, handshake: &Handshake<Wire>) -> LinkRequest {
+        let message =
+            WithStandby { standby: handshake.has_standby_links, ..ToRw::Probe { transport }.into() };
         LinkRequest { message: WithFormats::from(message), has_ring: self.has_ring }
     }
 }

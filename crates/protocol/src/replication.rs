@@ -36,10 +36,10 @@
 //!
 //! # Standby links
 //!
-//! A `probe` with `"standby": true` opens a link with the regions of an attach, and each side also exports region 5.
+//! If `welcome` has `"standby": true`, a `probe` with the same field opens a link with the regions of an attach, and each
+//! side also exports region 5.
 //! Both sides then prove the link, as `proof.rs` in `headwater_rdma` specifies. The RW ships nothing on it until a later
-//! handshake sends `attach` with the link's token in the field `link`. It closes an unused one after 60 s. An older RW
-//! opens a probe link instead, which lacks region 5.
+//! handshake sends `attach` with the link's token in the field `link`. It closes an unused one after 60 s.
 //!
 //! An RW with an RDMA device adds the object `fabric` to `welcome`. Its `mtus` has the MTU of each address in `verbs`.
 

@@ -2,23 +2,20 @@
 //! RDMA is not used meanwhile.
 
 mod schedule;
+mod trials;
 
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::{
-    RdmaFault, StandbyLink, Superseded, Unavailable, prove_preferred, transport_of,
-};
-use headwater_attach::{Attached, Peer, PreferredTransport};
+use headwater_attach::internal::{RdmaFault, StandbyLink, Superseded, Unavailable, transport_of};
+use headwater_attach::{Attached, Peer};
 use headwater_protocol::Epoch;
 use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::region;
 use headwater_protocol::replication::Transport;
-use headwater_rdma::Region;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use self::schedule::{Ending, Schedule};
+use self::trials::Trials;
 use crate::stream::{LinkEnd, LogStream};
 use crate::upstream::Upstream;
 
@@ -43,6 +40,9 @@ pub struct Switch {
 #[derive(Default)]
 pub struct Switcher {
     schedule: Schedule,
+    trials: Trials,
+    /// The epoch of the last link.
+    epoch: Epoch,
     /// The latest reason for not using verbs, if a trial or a link has given one.
     obstacle: Option<Obstacle>,
     /// The transport of the standby link with which the replica is attaching.
@@ -53,7 +53,6 @@ pub struct Switcher {
     ready: Option<(String, Switch)>,
 }
 
-#[derive(Clone)]
 struct Obstacle {
     reason: String,
     fallback: Option<RdmaFallback>,
@@ -61,13 +60,9 @@ struct Obstacle {
 
 struct EndedLink {
     transport: Transport,
-    epoch: Epoch,
     ending: Ending,
     reason: String,
 }
-
-/// A standby link, or else the error of verbs, if that was tried.
-type Outcome = Result<StandbyLink, Option<Unavailable>>;
 
 impl Switcher {
     /// Takes the switch for which the last link has ended, unless the replica now attaches to another RW.
@@ -96,17 +91,16 @@ impl Switcher {
     ) -> LinkEnd {
         let upstream = stream.upstream();
         let began = Instant::now();
-        let epoch = attached.welcome.history.epoch();
-        let switched_to = self.begin(attached, epoch);
-        let mut trials = Trials { peer, attached, due: began + self.schedule.after_attach(), running: None };
+        let switched_to = self.begin(attached);
+        self.trials.schedule(self.schedule.after_attach());
         self.publish(attached, &mut report);
         let mut proven = None;
         let end = stream.run_until(stop, || {
-            match trials.poll() {
+            match self.trials.poll(peer, attached) {
                 None => {}
                 Some(Ok(standby)) => proven = Some(standby),
                 Some(Err(error)) => {
-                    trials.due = Instant::now() + self.schedule.after_failed_trial();
+                    self.trials.schedule(self.schedule.after_failed_trial());
                     if let Some(error) = error {
                         self.record(&error);
                         self.publish(attached, &mut report);
@@ -115,9 +109,9 @@ impl Switcher {
             }
             proven.is_some()
         });
+        self.trials.cancel();
         self.ended = switched_to.map(|transport| EndedLink {
             transport,
-            epoch,
             ending: ending(&end, upstream, began.elapsed()),
             reason: end.to_string(),
         });
@@ -129,18 +123,23 @@ impl Switcher {
     }
 
     /// Judges the previous link. Returns the transport of the new one, if it is the result of a switch.
-    fn begin(&mut self, attached: &Attached, epoch: Epoch) -> Option<Transport> {
+    fn begin(&mut self, attached: &Attached) -> Option<Transport> {
+        let epoch = attached.welcome.history.epoch();
+        let is_new_epoch = std::mem::replace(&mut self.epoch, epoch) != epoch;
+        if is_new_epoch {
+            self.obstacle = None;
+        }
         let better = |transport| attached.better.iter().any(|better| transport_of(*better) == transport);
-        let expected = self.expected.take();
+        let expected = self.expected.take().filter(|_| !is_new_epoch);
         let ended = match expected {
             Some(transport) if better(transport) => {
                 let ending = Ending { lasted: Duration::ZERO, was_intended: false, had_lease: false };
-                Some(EndedLink { transport, epoch, ending, reason: "the attach with it failed".into() })
+                Some(EndedLink { transport, ending, reason: "the attach with it failed".into() })
             }
             _ => self.ended.take(),
         };
         if let Some(ended) = ended
-            && self.schedule.link_ended(ended.ending, ended.epoch != epoch)
+            && self.schedule.link_ended(ended.ending, is_new_epoch)
             && ended.transport == Transport::Verbs
         {
             let fault = RdmaFault { cause: RdmaFallback::LinkFailed, detail: ended.reason };
@@ -182,66 +181,4 @@ impl Switcher {
 fn ending(end: &LinkEnd, upstream: &Upstream, lasted: Duration) -> Ending {
     let was_intended = matches!(end, LinkEnd::BetterTransport | LinkEnd::ShutDown);
     Ending { lasted, was_intended, had_lease: upstream.lease_left_us() > 0 }
-}
-
-/// The trials beside one link. At most one runs at a time, on its own thread.
-struct Trials<'a> {
-    peer: &'a Peer,
-    attached: &'a Attached,
-    due: Instant,
-    /// The running trial's outcome. It is cancelled when the `Arc` is dropped.
-    running: Option<(Receiver<Outcome>, Arc<()>)>,
-}
-
-impl Trials<'_> {
-    /// The outcome of a trial that has ended. Starts one if it is due, and never blocks.
-    #[inline]
-    fn poll(&mut self) -> Option<Outcome> {
-        if self.attached.better.is_empty() {
-            return None;
-        }
-        let Some((outcome, _)) = &self.running else {
-            if self.due <= Instant::now() {
-                self.start();
-            }
-            return None;
-        };
-        let outcome = match outcome.try_recv() {
-            Err(TryRecvError::Empty) => return None,
-            received => received.unwrap_or(Err(None)),
-        };
-        self.running = None;
-        Some(outcome)
-    }
-
-    #[cold]
-    fn start(&mut self) {
-        let (sender, outcome) = sync_channel(1);
-        let wanted = Arc::new(());
-        let is_wanted = Arc::downgrade(&wanted);
-        let peer = self.peer.clone();
-        let better = self.attached.better.clone();
-        // Weak, so that a slow trial does not keep the ring buffer of an ended link.
-        let doorbell: std::sync::Weak<Region> = Arc::downgrade(&self.attached.log_region);
-        let run = move || {
-            // Without a receiver, this drops the link, which closes it.
-            let _ = sender.send(try_each(&peer, &better, &|| is_wanted.strong_count() == 0));
-            doorbell.upgrade().inspect(|doorbell| doorbell.ring());
-        };
-        // If no thread starts, the sender is dropped, which counts as a failed trial.
-        let _ = std::thread::Builder::new().name("transport-trial".into()).spawn(run);
-        self.running = Some((outcome, wanted));
-    }
-}
-
-fn try_each(peer: &Peer, better: &[PreferredTransport], is_cancelled: &dyn Fn() -> bool) -> Outcome {
-    let mut of_verbs = None;
-    for &preferred in better.iter().take_while(|_| !is_cancelled()) {
-        match prove_preferred(peer, preferred, is_cancelled) {
-            Ok(standby) => return Ok(standby),
-            Err(error) if transport_of(preferred) == Transport::Verbs => of_verbs = Some(error),
-            Err(error) => debug!(%error, "shared memory is still unavailable"),
-        }
-    }
-    Err(of_verbs)
 }

@@ -127,9 +127,13 @@ pub(crate) fn transports(address: &str, identity: Identity, status: &NodeStatus)
 fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
     let check = format!("link with {} by {name}", peer.rw);
     match fetch_times(peer, transport) {
-        Ok(times) => {
+        Ok((times, is_fully_proven)) => {
             let (p50, p99) = quantiles(times);
-            Check::ok(&check, format!("a fetch takes p50 {}, p99 {}", units::time(p50), units::time(p99)))
+            let limit = if is_fully_proven { "" } else { "; the RW is too old to test large transfers" };
+            Check::ok(
+                &check,
+                format!("a fetch takes p50 {}, p99 {}{limit}", units::time(p50), units::time(p99)),
+            )
         }
         Err(internal::Unavailable::Unsupported(_, why) | internal::Unavailable::NotConfigured(_, why)) => {
             Check::ok(&check, format!("unavailable: {why}"))
@@ -144,7 +148,8 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
     }
 }
 
-fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, internal::Unavailable> {
+/// The times of some fetches, and whether the link has passed the whole proof.
+fn fetch_times(peer: &Peer, transport: Transport) -> Result<(Vec<Duration>, bool), internal::Unavailable> {
     // Only verbs can fail for the ring buffer, which it locks.
     let trial = Trial { peer, tos: None, has_ring: transport == Transport::Verbs, is_cancelled: &|| false };
     let link = trial.prove(transport)?;
@@ -156,7 +161,7 @@ fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, inter
         fetched.map_err(|source| AttachError::Link { address: peer.rw.clone(), source })?;
         times.push(started.elapsed());
     }
-    Ok(times)
+    Ok((times, link.is_fully_proven()))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub struct WithStandby<T> {
     /// With `welcome`: absent if the RW is not meant to use RDMA, because it has no device or the setting is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fabric: Option<Fabric>,
-    /// With `probe`: requests a standby link instead.
+    /// With `welcome`: the RW has standby links. With `probe`: requests one instead of a probe link.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
     /// With `attach`: the token of the standby link to use, instead of a new link.

@@ -50,12 +50,15 @@ impl Attacher {
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
         // A verbs link takes twice as much: a staging buffer, a read buffer and two event channels. The replica then
         // attaches with it in another handshake.
-        if !welcome.verbs.is_empty()
-            && let Err(why) = self.reserve().and_then(|_link| self.reserve())
-        {
-            (welcome.verbs, welcome.no_verbs) = (Vec::new(), why);
+        let has_room = || self.reserve().and_then(|_link| self.reserve());
+        let shortage = if welcome.verbs.is_empty() { None } else { has_room().err() };
+        if let Some(why) = &shortage {
+            (welcome.verbs, welcome.no_verbs) = (Vec::new(), why.clone());
         }
-        send(&mut stream, &WithFormats::new(self.welcome_message(welcome), formats))?;
+        let mut message = self.welcome_message(welcome);
+        // The replica must not blame the fabric for a shortage.
+        message.fabric.take_if(|_| shortage.is_some());
+        send(&mut stream, &WithFormats::new(message, formats))?;
 
         let Some(WithStandby { value: request, standby: wants_standby, link: token, .. }) =
             next_request(&mut stream, MESSAGE_BYTES_MAX)?

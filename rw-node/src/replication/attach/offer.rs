@@ -18,6 +18,6 @@ impl Attacher {
             }
             Err(unavailable) => matches!(*unavailable, Unavailable::NoActivePort(_)).then(Fabric::default),
         });
-        WithStandby { fabric, ..ToRo::Welcome(Box::new(welcome)).into() }
+        WithStandby { fabric, standby: true, ..ToRo::Welcome(Box::new(welcome)).into() }
     }
 }
