@@ -97,7 +97,7 @@ async fn s6_only_its_own_replica_attaches_with_a_standby_link_and_only_in_its_ep
     let mut cluster = Cluster::start(&LONG_LEASES, &[]).await;
     let mut peer = peer(&cluster.rw).await;
     let own = standby(&peer);
-    assert_eq!(cluster.rw.status().await.embedded.unwrap().replicas, []);
+    assert_eq!(cluster.rw.report().await.embedded.unwrap().replicas, []);
     assert_eq!(attach(&peer, Some(own)).link.transport(), headwater_rdma::Transport::Shm);
 
     let of_another = standby(&peer);
@@ -118,6 +118,6 @@ async fn the_rw_shows_why_an_embedded_replica_does_not_use_rdma() {
     let cluster = Cluster::start(&LONG_LEASES, &[]).await;
     let attached = attach(&peer(&cluster.rw).await, None);
     attached.link.write(region::PROGRESS, RDMA_FALLBACK, &[RdmaFallback::Mtu as u64]).unwrap();
-    let cause = async || cluster.rw.status().await.embedded?.replicas.pop()?.rdma_fallback;
+    let cause = async || cluster.rw.report().await.embedded?.replicas.pop()?.rdma_fallback;
     assert_eq!(eventually("the RW has the cause", cause).await, "mtu");
 }
