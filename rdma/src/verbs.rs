@@ -1,5 +1,5 @@
-//! The RDMA transport (InfiniBand, RoCE, soft-RoCE): the NICs execute reads and writes without the owner's
-//! CPU.
+//! The RDMA transport (InfiniBand, RoCE, soft-RoCE, some iWARP): the NICs execute reads and writes without the
+//! owner's CPU.
 //!
 //! A pair of nodes has one reliable connected (RC) queue pair, created by rdma_cm in its own protection
 //! domain. They exchange their regions' addresses over a TCP connection, which then stays open only to detect
@@ -37,6 +37,7 @@
 //! readable and writable; the caller must monitor what it writes.
 
 mod device_info;
+mod cache;
 mod cm;
 mod device;
 mod direct;
@@ -44,10 +45,14 @@ mod discover;
 mod establish;
 mod endpoint;
 mod events;
+mod fingerprint;
+mod fork;
 mod handshake;
 #[doc(hidden)]
 pub mod internal;
 mod inventory;
+mod memlock;
+mod path;
 mod post;
 mod queue;
 mod queue_pair;
@@ -78,7 +83,7 @@ pub use discover::{address_of, discover};
 use endpoint::Endpoint;
 use establish::private_data;
 pub use establish::{Listener, Request, Route, TOKEN_BYTES, route_with_tos};
-use handshake::Remote;
+use handshake::{Flags, Remote};
 pub use inventory::{Address, Inventory};
 use queue::{Queue, Receives};
 use queue_pair::{CompletionChannel, Registration};
@@ -106,6 +111,8 @@ pub enum Side {
 /// Both sides call this, one with a [`Route`] and the other with the resulting [`Request`]. Both succeed or
 /// both fail, unless the peer dies at the last moment. Takes at most `timeout`.
 ///
+/// Raises the process's soft limit on locked memory to the hard one.
+///
 /// The link timeout derives from `lease` and the device, and is 600 ms for a zero `lease`; see [`Timeouts`].
 ///
 /// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
@@ -128,6 +135,7 @@ fn open(
     deadline: Instant,
     lease: Duration,
 ) -> Result<VerbsLink, LinkError> {
+    fork::claim().map_err(LinkError::io("use RDMA"))?;
     let socket = stream.socket();
     socket.set_nonblocking(false).map_err(LinkError::io("configure the socket"))?;
     let is_accepting = matches!(side, Side::Accepting(_));
@@ -155,11 +163,22 @@ fn open(
             endpoint
         }
     };
-    let agrees = (is_accepting || is_embedded) && exports.len() < EXPORTS_MAX;
-    handshake::send_exports(&stream, &exports, &endpoint.registered, agrees, deadline)?;
-    establish::established(&endpoint.id, socket.as_fd(), deadline)?;
-    let (peer, peer_agrees) = handshake::receive_exports(&stream, deadline)?;
-    let direct = if !agrees || !peer_agrees {
+    // An iWARP queue pair is one TCP connection, which only rdma_cm can open, so it has no siblings.
+    let agrees = (is_accepting || is_embedded) && exports.len() < EXPORTS_MAX && !endpoint.is_iwarp;
+    // Neither side may post before the other's queue pair is ready. The acceptor's is ready before its reply leaves.
+    // The initiator's last packet says the same of its own, but a lost one is repeated only after seconds, so the
+    // initiator also says it on the stream.
+    let established = || establish::established(&endpoint.id, socket.as_fd(), deadline);
+    if !is_accepting {
+        established()?;
+    }
+    let ours = Flags { direct_reads: agrees, is_established: !is_accepting };
+    handshake::send_exports(&stream, &exports, &endpoint.registered, ours, deadline)?;
+    let (peer, theirs) = handshake::receive_exports(&stream, deadline)?;
+    if is_accepting && !theirs.is_established {
+        established()?;
+    }
+    let direct = if !agrees || !theirs.direct_reads {
         DirectReads::default()
     } else if is_accepting {
         DirectReads::accept(&endpoint, &stream, deadline)?

@@ -1,8 +1,6 @@
 //! A stub of the verbs transport, for builds without the feature `verbs`. It reports RDMA as unavailable.
 
 mod device_info;
-#[doc(hidden)]
-pub mod internal;
 mod inventory;
 mod timeouts;
 
@@ -122,6 +120,39 @@ impl Listener {
     /// Cannot be called in this build.
     pub fn stop(&self) {
         match self.0 {}
+    }
+}
+
+/// For Headwater's own crates; not covered by the compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::inventory::mtu_of;
+    use super::*;
+
+    /// [`Unavailable::NotBuilt`].
+    pub fn inventory() -> Result<Arc<Inventory>, Arc<Unavailable>> {
+        Err(Arc::new(Unavailable::NotBuilt))
+    }
+
+    /// [`Unavailable::NotBuilt`].
+    pub fn resolve_route(
+        _: SocketAddr,
+        _: Option<IpAddr>,
+        _: Option<u8>,
+        _: Option<u32>,
+        _: Duration,
+    ) -> Result<Route, LinkError> {
+        Err(not_built())
+    }
+
+    /// [`Unavailable::NotBuilt`].
+    pub fn bind_listener(_: SocketAddr, _: Option<&str>) -> Result<Listener, LinkError> {
+        Err(not_built())
+    }
+
+    /// `None` in this build.
+    pub fn why_unusable_here() -> Option<&'static str> {
+        None
     }
 }
 

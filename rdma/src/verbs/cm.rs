@@ -13,6 +13,7 @@ use rdma_sys::*;
 use rustix::fs::OFlags;
 use socket2::SockAddr;
 
+use super::fork;
 use super::timeouts::RETRIES;
 
 /// The maximum private data of a connection request, on both InfiniBand and RoCE.
@@ -23,6 +24,8 @@ const OPTION_ID: i32 = 0;
 const OPTION_ID_TOS: i32 = 0;
 const OPTION_ID_AFONLY: i32 = 2;
 const OPTION_ID_ACK_TIMEOUT: i32 = 3;
+const OPTION_IB: i32 = 1;
+const OPTION_IB_PATH: i32 = 1;
 
 /// An owned, non-blocking event channel. The pointer is valid until drop.
 struct Channel(NonNull<rdma_event_channel>);
@@ -107,8 +110,10 @@ unsafe impl Send for Id {}
 unsafe impl Sync for Id {}
 
 impl Id {
-    /// Errors: `EOPNOTSUPP` where librdmacm is missing, `ENODEV` or `ENOENT` where the kernel has no rdma_cm.
+    /// Errors: `EOPNOTSUPP` where librdmacm is missing, `ENODEV` or `ENOENT` where the kernel has no rdma_cm, and
+    /// those of [`fork::claim`].
     pub(super) fn new() -> io::Result<Id> {
+        fork::claim()?;
         let channel = Channel::new()?;
         let mut id = ptr::null_mut();
         // SAFETY: `id` is writable. The channel is valid, and the returned `Id` drops it only after destroying the id.
@@ -187,38 +192,44 @@ impl Id {
 
     /// Sets the time until the NIC retransmits to 4.096 µs · 2^`exponent`. Call it before connecting.
     pub(super) fn set_ack_timeout(&self, exponent: u8) -> io::Result<()> {
-        self.set_option(OPTION_ID_ACK_TIMEOUT, exponent)
+        self.set_option(OPTION_ID, OPTION_ID_ACK_TIMEOUT, &exponent)
     }
 
     /// Sets the type of service. The kernel reads it only when it resolves the route.
     pub(super) fn set_tos(&self, tos: u8) -> io::Result<()> {
-        self.set_option(OPTION_ID_TOS, tos)
+        self.set_option(OPTION_ID, OPTION_ID_TOS, &tos)
     }
 
     /// Lets `::` accept IPv4 too, whatever `net.ipv6.bindv6only` says. Call it before binding.
     pub(super) fn set_dual_stack(&self) -> io::Result<()> {
-        self.set_option(OPTION_ID_AFONLY, 0_i32)
+        self.set_option(OPTION_ID, OPTION_ID_AFONLY, &0_i32)
     }
 
-    fn set_option<T: Into<i32>>(&self, option: i32, mut value: T) -> io::Result<()> {
-        // SAFETY: the id is alive, and the value has the given length.
+    /// Sets the path, in place of [`Id::resolve_route`]. An event reports the result.
+    pub(super) fn set_path(&self, path: &ibv_path_data) -> io::Result<()> {
+        self.set_option(OPTION_IB, OPTION_IB_PATH, path)
+    }
+
+    fn set_option<T>(&self, level: i32, option: i32, value: &T) -> io::Result<()> {
+        // SAFETY: the id is alive, and the value has the given length. The call only reads it.
         check(unsafe {
             rdma_set_option(
                 self.as_ptr(),
-                OPTION_ID,
+                level,
                 option,
-                ptr::from_mut(&mut value).cast(),
+                ptr::from_ref(value).cast_mut().cast(),
                 size_of::<T>(),
             )
         })
     }
 
-    /// The traffic class of the path, once there is one.
-    pub(super) fn traffic_class(&self) -> Option<u8> {
+    /// The path, once there is one. iWARP has none.
+    pub(super) fn path(&self) -> Option<ibv_sa_path_rec> {
         // SAFETY: the id is alive, and its route is set before the event that announces it.
         let path = unsafe { (*self.as_ptr()).route.path_rec };
         // SAFETY: `path` is null or points to a record that the id owns, and `self` keeps the id alive.
-        unsafe { path.as_ref() }.map(|path| path.traffic_class)
+        let path = unsafe { path.as_ref() }?;
+        Some(ibv_sa_path_rec { ..*path })
     }
 
     /// Sends a connection request. An event reports the result.

@@ -14,11 +14,15 @@ use rustix::io::Errno;
 
 use super::cm::{Id, check, non_null};
 use super::device_info::{Device, Gid, GidKind, Port, Unavailable};
+use super::fork;
 
 /// This host's devices, at least one of which has an active port. One that cannot be opened is skipped.
 ///
+/// Once a process has listed or used devices, its forked children cannot.
+///
 /// Errors: [`Unavailable`], for the first missing prerequisite.
 pub fn devices() -> Result<Vec<Device>, Unavailable> {
+    fork::claim_devices()?;
     let list = List::get()?;
     if let Err(error) = Id::new() {
         return Err(match Errno::from_io_error(&error) {
@@ -48,6 +52,9 @@ pub fn devices() -> Result<Vec<Device>, Unavailable> {
 /// It affects the whole process, and must precede its first use of a device.
 pub fn protect_from_forks() {
     static IS_DONE: Mutex<bool> = Mutex::new(false);
+    if fork::is_inherited() {
+        return;
+    }
     let mut is_done = IS_DONE.lock();
     // SAFETY: the call has no preconditions. Without it, an older library reports `IBV_FORK_DISABLED`.
     if std::mem::replace(&mut *is_done, true) || unsafe { ibv_is_fork_initialized() } != IBV_FORK_DISABLED {
@@ -61,7 +68,13 @@ pub fn protect_from_forks() {
     }
 }
 
-/// Logs the failures that the previous listing did not have. Nodes list the devices periodically.
+/// Makes every later `fork` call `handler` in the child.
+pub(super) fn call_in_forked_children(handler: extern "C" fn()) -> io::Result<()> {
+    // SAFETY: the only handler just stores to an atomic, which is allowed in the child of a multithreaded process.
+    errno(unsafe { libc::pthread_atfork(None, None, Some(handler)) })
+}
+
+/// Logs the failures that the previous listing did not have. Nodes list the devices repeatedly.
 fn warn_once(skipped: &[Unavailable]) {
     static LOGGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let (mut logged, errors) = (LOGGED.lock(), Vec::from_iter(skipped.iter().map(ToString::to_string)));
@@ -84,6 +97,14 @@ pub(super) fn is_infiniband(id: &Id) -> io::Result<bool> {
     // SAFETY: the context is open as long as the id lives.
     let port = unsafe { query_port(id.context()?, id.port()) }?;
     Ok(port.link_layer != IBV_LINK_LAYER_ETHERNET)
+}
+
+/// Whether `id` is bound to an iWARP device.
+pub(super) fn is_iwarp(id: &Id) -> io::Result<bool> {
+    // SAFETY: the context is open as long as the id lives, and the field does not change.
+    let device = unsafe { (*id.context()?.as_ptr()).device };
+    // SAFETY: an open context keeps its device alive, and the field does not change.
+    Ok(unsafe { (*device).transport_type } == ibv_transport_type::IBV_TRANSPORT_IWARP)
 }
 
 /// The attributes of the device to which `id` is bound.
@@ -353,7 +374,10 @@ impl Drop for Context {
     }
 }
 
-/// Converts a libibverbs return code: 0, an error number, or (from some providers) -1 with `errno` set.
+/// Converts a libibverbs return code: 0 or an error number. Some providers negate that, or return -1 and set `errno`.
 pub(super) fn errno(code: i32) -> io::Result<()> {
-    if code > 0 { Err(io::Error::from_raw_os_error(code)) } else { check(code) }
+    match code {
+        0 | -1 => check(code),
+        _ => Err(io::Error::from_raw_os_error(code.saturating_abs())),
+    }
 }

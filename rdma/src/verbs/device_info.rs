@@ -22,7 +22,7 @@ pub struct Port {
     pub number: u8,
     /// Whether it is usable, as opposed to down, initializing or armed.
     pub active: bool,
-    /// True for InfiniBand, false for Ethernet (RoCE).
+    /// True for InfiniBand, false for Ethernet (RoCE or iWARP).
     pub infiniband: bool,
     /// The maximum packet size in bytes.
     pub mtu: u32,

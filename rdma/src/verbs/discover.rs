@@ -15,24 +15,19 @@ use super::inventory::{Address, Inventory, is_reachable};
 /// Errors: [`Unavailable`], for the first missing prerequisite.
 pub fn discover() -> Result<Inventory, Unavailable> {
     let devices = devices()?;
-    let interfaces = if_addrs::get_if_addrs().map_err(|source| Unavailable::Device {
+    let candidates = candidates().map_err(|source| Unavailable::Device {
         doing: "list the network interfaces of",
         device: "(all)".into(),
         source,
     })?;
     let mut bound = Vec::<Address>::new();
-    // An InfiniBand port is active, and its address can be bound, even while its IPoIB interface is down.
-    for interface in interfaces.into_iter().filter(Interface::is_oper_up) {
-        let (ip, prefix) = match interface.addr {
-            IfAddr::V4(address) => (address.ip.into(), address.prefixlen),
-            IfAddr::V6(address) => (address.ip.into(), address.prefixlen),
-        };
-        if !is_reachable(ip) || bound.iter().any(|address| address.ip == ip) {
+    for (ip, prefix, interface) in candidates {
+        if bound.iter().any(|address| address.ip == ip) {
             continue;
         }
         let id = Id::new().map_err(Unavailable::ConnectionManager)?;
         match bind(&id, ip) {
-            Ok((device, port)) => bound.push(Address::new(ip, prefix, &interface.name, &device, port)),
+            Ok((device, port)) => bound.push(Address::new(ip, prefix, &interface, &device, port)),
             // The usual outcome for an interface without RDMA.
             Err(error) => tracing::debug!(%ip, %error, "address is not bound to an RDMA device"),
         }
@@ -45,6 +40,17 @@ pub fn discover() -> Result<Inventory, Unavailable> {
 /// Errors: [`Unavailable`].
 pub fn address_of(name: &str) -> Result<IpAddr, Unavailable> {
     Ok(discover()?.addresses_of(name)?[0].ip)
+}
+
+/// The addresses that a device could have, each with its prefix length and its interface.
+pub(super) fn candidates() -> io::Result<Vec<(IpAddr, u8, String)>> {
+    // An InfiniBand port is active, and its address can be bound, even while its IPoIB interface is down.
+    let interfaces = if_addrs::get_if_addrs()?.into_iter().filter(Interface::is_oper_up);
+    let addresses = interfaces.map(|interface| match interface.addr {
+        IfAddr::V4(address) => (address.ip.into(), address.prefixlen, interface.name),
+        IfAddr::V6(address) => (address.ip.into(), address.prefixlen, interface.name),
+    });
+    Ok(addresses.filter(|(ip, ..)| is_reachable(*ip)).collect())
 }
 
 fn bind(id: &Id, ip: IpAddr) -> io::Result<(String, u8)> {

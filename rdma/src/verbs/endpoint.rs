@@ -4,14 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
-
 use super::cm::Id;
-use super::device::device_attributes;
-use super::direct;
+use super::device::{device_attributes, is_iwarp};
 use super::queue::{Parts, READ_BUFFER_WORDS, RECEIVES, Receives, SEND_DEPTH, STAGING_WORDS};
 use super::queue_pair::{CompletionChannel, CompletionQueue, Domain, Limits, QueuePair, Registration, Usage};
 use super::timeouts::Timeouts;
+use super::{direct, memlock};
 use crate::error::LinkError;
 use crate::export::{Access, Export};
 use crate::region::{Region, RegionError};
@@ -26,6 +24,7 @@ pub(super) struct Endpoint {
     pub(super) registered: Vec<Registration>,
     pub(super) parts: Parts,
     pub(super) limits: Limits,
+    pub(super) is_iwarp: bool,
 }
 
 impl Endpoint {
@@ -33,6 +32,8 @@ impl Endpoint {
     pub(super) fn new(id: Id, exports: &[Export], lease: Duration) -> Result<Endpoint, LinkError> {
         let failed = |doing| LinkError::io::<io::Error>(doing);
         let device = device_attributes(&id).map_err(failed("query the RDMA device"))?;
+        let is_iwarp = is_iwarp(&id).map_err(failed("query the RDMA device"))?;
+        memlock::raise();
         let timeouts =
             if device.vendor_id == SOFT_ROCE_VENDOR { Timeouts::for_soft_roce } else { Timeouts::new };
         let timeouts = timeouts(lease, device.local_ca_ack_delay);
@@ -59,7 +60,9 @@ impl Endpoint {
             .collect::<Result<_, _>>()?;
         let staging = register(&domain, private("rdma-staging", STAGING_WORDS)?, Usage::Source)?;
         let read_buffer = private("rdma-landing", READ_BUFFER_WORDS + direct::BUFFER_WORDS)?;
-        let read_buffer = Arc::new(register(&domain, read_buffer, Usage::ReadBuffer)?);
+        // iWARP places the response to a READ like a write by the peer.
+        let usage = if is_iwarp { Usage::PeerWrites } else { Usage::ReadBuffer };
+        let read_buffer = Arc::new(register(&domain, read_buffer, usage)?);
 
         let channel = CompletionChannel::new(id.clone()).map_err(failed("create a completion channel"))?;
         let channel = Arc::new(channel);
@@ -71,7 +74,7 @@ impl Endpoint {
         pair.post_receives(RECEIVES as usize).map_err(failed("post receives"))?;
         let receives = Arc::new(Receives::new(receives));
         let parts = Parts { pair, sends, receives, staging, read_buffer, overdue_after: timeouts.link / 2 };
-        Ok(Endpoint { id, channel, registered, parts, limits })
+        Ok(Endpoint { id, channel, registered, parts, limits, is_iwarp })
     }
 }
 
@@ -89,8 +92,7 @@ fn register(domain: &Arc<Domain>, region: Arc<Region>, usage: Usage) -> Result<R
     let bytes = size_of_val(region.words());
     Registration::new(domain, region, usage).map_err(|error| match error.kind() {
         io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied => {
-            let limit = getrlimit(Resource::Memlock).current;
-            LinkError::Locked { bytes, limit, source: Arc::new(error) }
+            LinkError::Locked { bytes, limit: memlock::limit(), source: Arc::new(error) }
         }
         _ => LinkError::io("register memory with the RDMA device")(error),
     })

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, poll};
 
 use super::cm::{Event, Id, Incoming, PRIVATE_BYTES, ReadDepth};
-use super::device::is_infiniband;
+use super::device::{bound_device, is_infiniband};
+use super::{fork, path};
 use crate::announce::MAGIC;
 use crate::error::{CloseReason, LinkError};
 
@@ -42,6 +43,8 @@ fn token(private: &[u8; PRIVATE_BYTES]) -> Option<[u8; TOKEN_BYTES]> {
 /// A listener for RDMA connection requests.
 pub struct Listener {
     id: Id,
+    /// The only device on which it accepts requests, if any.
+    device: Option<String>,
     stopped: OwnedFd,
     /// The number of live [`Request`]s.
     pending: Arc<AtomicUsize>,
@@ -62,7 +65,7 @@ impl Listener {
         id.listen(REQUESTS_MAX).map_err(LinkError::io("listen for RDMA connections"))?;
         let stopped = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
             .map_err(LinkError::io("create an eventfd"))?;
-        Ok(Listener { id, stopped, pending: Arc::default() })
+        Ok(Listener { id, device: None, stopped, pending: Arc::default() })
     }
 
     /// The bound address.
@@ -78,6 +81,7 @@ impl Listener {
     /// Errors: [`LinkError::Io`], also after a bond's failover, or [`LinkError::Closed`] if the device was
     /// removed. Both are permanent: bind a new listener.
     pub fn accept(&self) -> Result<Option<Request>, LinkError> {
+        fork::claim().map_err(LinkError::io("wait for RDMA connections"))?;
         loop {
             let mut fds = [readable(&self.id), readable(&self.stopped)];
             wait(&mut fds, None).map_err(LinkError::io("wait for RDMA connections"))?;
@@ -87,6 +91,12 @@ impl Listener {
             match self.id.event().map_err(LinkError::io("wait for RDMA connections"))? {
                 Some(Event::Request(Incoming { id, private, depth })) => {
                     let pending = PendingGuard::count(&self.pending);
+                    if let Some(device) = &self.device
+                        && !bound_device(&id).is_ok_and(|bound| bound == *device)
+                    {
+                        tracing::warn!(expected = device, "RDMA connection rejected: another device");
+                        continue;
+                    }
                     let Some(token) = token(&private) else {
                         tracing::warn!("RDMA connection rejected: unknown protocol");
                         continue;
@@ -121,6 +131,12 @@ impl Listener {
     }
 }
 
+/// Like [`Listener::bind`], but rejects requests that arrive on any other device than `device`. At a wildcard address,
+/// it thus follows that device's addresses as they change.
+pub fn bind_listener(address: SocketAddr, device: Option<&str>) -> Result<Listener, LinkError> {
+    Ok(Listener { device: device.map(String::from), ..Listener::bind(address)? })
+}
+
 /// Counts one request for as long as it lives.
 struct PendingGuard(Arc<AtomicUsize>);
 
@@ -150,9 +166,10 @@ pub struct Request {
 
 impl Request {
     /// The type of service that the peer chose, which applies in both directions. `None` on InfiniBand, where
-    /// the request carries only the subnet manager's translation of it.
+    /// the request carries only the subnet manager's translation of it, and on iWARP.
     pub fn type_of_service(&self) -> Option<u8> {
-        self.id.traffic_class().filter(|_| matches!(is_infiniband(&self.id), Ok(false)))
+        let path = self.id.path().filter(|_| matches!(is_infiniband(&self.id), Ok(false)))?;
+        Some(path.traffic_class)
     }
 }
 
@@ -188,9 +205,47 @@ pub fn route_with_tos(
     tos: Option<u8>,
     timeout: Duration,
 ) -> Result<Route, LinkError> {
+    resolve_route(to, from, tos, None, timeout)
+}
+
+/// Like [`route_with_tos`], but the connection uses the lower of the path's MTU and `peer_mtu`, in bytes. The path
+/// stays as it is if `peer_mtu` is below 256, or if the device does not let it be changed.
+pub fn resolve_route(
+    to: SocketAddr,
+    from: Option<IpAddr>,
+    tos: Option<u8>,
+    peer_mtu: Option<u32>,
+    timeout: Duration,
+) -> Result<Route, LinkError> {
     let deadline = Instant::now() + timeout;
+    let id = resolve(to, from, tos, deadline, |id| id.resolve_route(RESOLVE_TIMEOUT))?;
+    let Some(lowered) = id.path().zip(peer_mtu).and_then(|(path, mtu)| path::lowered(&path, mtu)) else {
+        return Ok(Route { id, is_embedded: false });
+    };
+    // An id takes only one path, so the lowered one needs another id, at the same address.
+    let source = id.address().map_err(LinkError::io("read the RDMA route's address"))?;
+    let id =
+        resolve(to, Some(source.ip()), tos, deadline, |id| id.set_path(&lowered)).unwrap_or_else(|error| {
+            tracing::warn!(%error, peer_mtu, "cannot lower the RDMA MTU to the peer's");
+            id
+        });
+    Ok(Route { id, is_embedded: false })
+}
+
+/// An id with a route to `to`, which `start_route` starts to resolve. Repeats attempts that time out.
+fn resolve(
+    to: SocketAddr,
+    from: Option<IpAddr>,
+    tos: Option<u8>,
+    deadline: Instant,
+    start_route: impl Fn(&Id) -> io::Result<()>,
+) -> Result<Id, LinkError> {
     loop {
-        match resolve(to, from, tos, deadline) {
+        let resolved = resolve_address(to, from, tos, deadline).and_then(|id| {
+            start_route(&id).map_err(CloseReason::io)?;
+            await_event(&id, None, deadline, |event| matches!(event, Event::RouteResolved)).map(|()| id)
+        });
+        match resolved {
             Err(CloseReason::Io(error))
                 if error.kind() == ErrorKind::TimedOut && Instant::now() < deadline => {}
             resolved => return resolved.map_err(LinkError::of_setup("resolve an RDMA route to the peer")),
@@ -198,13 +253,13 @@ pub fn route_with_tos(
     }
 }
 
-/// Makes one attempt to resolve the address `to`, and then the route to it.
-fn resolve(
+/// Makes one attempt to resolve the address `to`.
+fn resolve_address(
     to: SocketAddr,
     from: Option<IpAddr>,
     tos: Option<u8>,
     deadline: Instant,
-) -> Result<Route, CloseReason> {
+) -> Result<Id, CloseReason> {
     let id = Id::new().map_err(CloseReason::io)?;
     let from = from.map(|ip| SocketAddr::new(ip, 0));
     id.resolve_address(to, from, RESOLVE_TIMEOUT).map_err(CloseReason::io)?;
@@ -216,9 +271,7 @@ fn resolve(
         }
         id.set_tos(tos).map_err(CloseReason::io)?;
     }
-    id.resolve_route(RESOLVE_TIMEOUT).map_err(CloseReason::io)?;
-    await_event(&id, None, deadline, |event| matches!(event, Event::RouteResolved))?;
-    Ok(Route { id, is_embedded: false })
+    Ok(id)
 }
 
 /// Waits until the connection is established. Fails early if the peer closes `stream`, the control connection.

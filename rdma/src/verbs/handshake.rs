@@ -14,6 +14,17 @@ use crate::memory::WORD_BYTES;
 const WORDS: usize = announce::WORDS + 2 * EXPORTS_MAX;
 /// In place of the last remote key, which has only 32 bits. Releases up to 0.1.1 ignore the key of an unused export.
 const DIRECT_READS: u64 = 1 << 32;
+/// In place of the last address, which is aligned. Releases that do not send it ignore the address of an unused export.
+const ESTABLISHED: u64 = 1;
+
+/// What a side says in the words of an unused export. Without one, the peer receives both as false.
+#[derive(Clone, Copy)]
+pub(super) struct Flags {
+    /// It agrees to direct reads.
+    pub(super) direct_reads: bool,
+    /// It is the initiator, and its queue pair is connected.
+    pub(super) is_established: bool,
+}
 
 /// A peer's region, with its address and remote key.
 pub(super) struct Remote {
@@ -21,12 +32,12 @@ pub(super) struct Remote {
     pub(super) start: KeyedAddress,
 }
 
-/// Sends the announcement, and the address and remote key of each export. `direct_reads` needs an unused export.
+/// Sends the announcement, and the address and remote key of each export.
 pub(super) fn send_exports(
     stream: &Wire,
     exports: &[Export],
     registered: &[Registration],
-    direct_reads: bool,
+    flags: Flags,
     deadline: Instant,
 ) -> Result<(), LinkError> {
     let mut message = [0; WORDS];
@@ -35,8 +46,9 @@ pub(super) fn send_exports(
         let start = registration.remote();
         words.copy_from_slice(&[start.address, start.key.into()]);
     }
-    if direct_reads {
-        message[WORDS - 1] = DIRECT_READS;
+    if exports.len() < EXPORTS_MAX {
+        message[WORDS - 2] = if flags.is_established { ESTABLISHED } else { 0 };
+        message[WORDS - 1] = if flags.direct_reads { DIRECT_READS } else { 0 };
     }
     send(stream, &message, deadline, "send the regions to the peer")
 }
@@ -75,8 +87,8 @@ pub(super) fn receive<const N: usize>(
     Ok(message)
 }
 
-/// Receives and validates the peer's message. Returns its regions, and whether it agrees to direct reads.
-pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<(Vec<Remote>, bool), LinkError> {
+/// Receives and validates the peer's message. Returns its regions and flags.
+pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<(Vec<Remote>, Flags), LinkError> {
     let message: [u64; WORDS] = receive(stream, deadline, "receive the peer's regions")?;
     let (announced, addresses) = message.split_at(announce::WORDS);
     let announced = announced.try_into().expect("the slice has the announcement's length");
@@ -90,5 +102,9 @@ pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<(Vec<R
             _ => Err(crate::error::Violation::Extent { region: extent.id }.into()),
         }
     });
-    Ok((remotes.collect::<Result<_, LinkError>>()?, message[WORDS - 1] == DIRECT_READS))
+    let flags = Flags {
+        direct_reads: message[WORDS - 1] == DIRECT_READS,
+        is_established: message[WORDS - 2] == ESTABLISHED,
+    };
+    Ok((remotes.collect::<Result<_, LinkError>>()?, flags))
 }

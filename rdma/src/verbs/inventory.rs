@@ -1,8 +1,8 @@
 //! Address selection: which addresses a host offers, and which of a peer's it tries. No I/O.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
-use super::device_info::{Device, GidKind, Port, Unavailable};
+use super::device_info::{Device, Port, Unavailable};
 
 /// An address of a network interface, and the device port to which rdma_cm binds it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,10 +55,11 @@ impl Inventory {
     }
 
     /// The addresses at which other hosts can connect: IPv4, then IPv6, then self-assigned IPv4 (169.254/16).
+    ///
+    /// No kind of device is left out. Only a link shows whether one has WRITE WITH IMMEDIATE, which some iWARP lacks.
     pub fn usable(&self) -> Vec<&Address> {
         let is_usable = |address: &&Address| {
-            is_reachable(address.ip)
-                && self.port(address).is_some_and(|port| port.active && carries(port, address.ip))
+            is_reachable(address.ip) && self.port(address).is_some_and(|port| port.active)
         };
         let mut usable = Vec::from_iter(self.bound.iter().filter(is_usable));
         usable.sort_by_key(|address| match address.ip {
@@ -144,11 +145,4 @@ pub fn mtu_of(inventory: &Inventory, ip: IpAddr) -> Option<u32> {
 /// Whether another host can use `ip`. A link-local IPv6 address needs a scope, which is valid on one host only.
 pub(super) fn is_reachable(ip: IpAddr) -> bool {
     !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
-}
-
-/// Whether `port` can carry a link from `ip`. An Ethernet port needs a RoCE GID for it. That excludes iWARP,
-/// which rdma_cm binds too, but which lacks the WRITE WITH IMMEDIATE of a doorbell.
-fn carries(port: &Port, ip: IpAddr) -> bool {
-    let mut roce = port.gids.iter().filter(|gid| gid.kind != GidKind::InfiniBand);
-    port.infiniband || roce.any(|gid| Ipv6Addr::from(gid.bytes).to_canonical() == ip)
 }

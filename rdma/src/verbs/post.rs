@@ -3,12 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use rustix::process::{Resource, getrlimit};
-use rustix::thread::{CapabilitySet, capabilities};
-
-use super::Shared;
 use super::queue::Operation;
 use super::queue_pair::{Registration, Usage};
+use super::{Shared, memlock};
 use crate::error::LinkError;
 use crate::{Post, Region, Source, Transfer, TransferId};
 
@@ -63,8 +60,8 @@ impl Shared {
         if is_known {
             return Ok(());
         }
-        if let limit @ Some(_) = getrlimit(Resource::Memlock).current
-            && !is_exempt_from_memlock()
+        if let limit @ Some(_) = memlock::limit()
+            && !memlock::is_exempt()
         {
             let source = Arc::new(io::Error::other("sending in place requires unlimited locked memory"));
             return Err(LinkError::Locked { bytes: size_of_val(region.words()), limit, source });
@@ -92,11 +89,4 @@ impl Shared {
             }
         }
     }
-}
-
-/// Whether this process has CAP_IPC_LOCK in the initial user namespace. Only there does it lift RLIMIT_MEMLOCK.
-fn is_exempt_from_memlock() -> bool {
-    let maps_all_users = |map: String| map.split_whitespace().eq(["0", "0", "4294967295"]);
-    capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK))
-        && std::fs::read_to_string("/proc/self/uid_map").is_ok_and(maps_all_users)
 }

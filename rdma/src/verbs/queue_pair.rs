@@ -5,6 +5,7 @@
 //! safe whatever the request contains.
 #![allow(unsafe_code)]
 
+mod inline;
 mod sibling;
 
 use std::io;
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use rdma_sys::*;
 use rustix::fs::OFlags;
+use rustix::io::Errno;
 
 use super::cm::{Id, ReadDepth, check, non_null};
 use super::device::{device_attributes, errno};
@@ -31,9 +33,6 @@ pub(super) const POLL_MAX: usize = 16;
 
 /// The maximum number of reads posted to the NIC.
 pub(super) const READS_POSTED_MAX: u8 = 16;
-
-/// The inline data sizes to request, in order, until the device accepts one.
-const INLINE_BYTES: [u32; 4] = [256, 128, 64, 0];
 
 /// A device's limits.
 pub(super) struct Limits {
@@ -386,8 +385,7 @@ impl QueuePair {
         receive_depth: u32,
     ) -> io::Result<QueuePair> {
         let id = domain.id.clone();
-        let mut refused = None;
-        for inline in INLINE_BYTES {
+        let inline_bytes = inline::with_largest(|inline| {
             let mut attributes = ibv_qp_init_attr {
                 qp_context: ptr::null_mut(),
                 send_cq: sends.cq.as_ptr(),
@@ -405,18 +403,13 @@ impl QueuePair {
             };
             // SAFETY: the id, the domain and both completion queues are valid, and the `QueuePair` keeps them alive.
             // The call fails if the id already has a queue pair, so no two wrappers own the same one.
-            match check(unsafe { rdma_create_qp(id.as_ptr(), domain.pd.as_ptr(), &mut attributes) }) {
-                Err(error) => refused = Some(error),
-                Ok(()) => {
-                    // SAFETY: the id is valid, and this thread has just set `qp` through `rdma_create_qp`.
-                    let qp = non_null(unsafe { (*id.as_ptr()).qp })?;
-                    let inline_bytes = attributes.cap.max_inline_data.min(inline) as usize;
-                    let (id, queues) = (Some(id), [sends.clone(), receives.clone()]);
-                    return Ok(QueuePair { qp, inline_bytes, id, _queues: queues, domain: domain.clone() });
-                }
-            }
-        }
-        Err(refused.unwrap_or_else(|| io::ErrorKind::Unsupported.into()))
+            check(unsafe { rdma_create_qp(id.as_ptr(), domain.pd.as_ptr(), &mut attributes) })
+                .map(|()| attributes.cap.max_inline_data.min(inline) as usize)
+        })?;
+        // SAFETY: the id is valid, and this thread has just set `qp` through `rdma_create_qp`.
+        let qp = non_null(unsafe { (*id.as_ptr()).qp })?;
+        let queues = [sends.clone(), receives.clone()];
+        Ok(QueuePair { qp, inline_bytes, id: Some(id), _queues: queues, domain: domain.clone() })
     }
 
     /// The negotiated maximum of this side's reads in flight. Call it once connected.
@@ -487,7 +480,10 @@ impl QueuePair {
         // SAFETY: `self` owns the queue pair. `next` heads a null-terminated list within `chain` that points into
         // `pieces`, and `requests` borrows the inline words. The call copies all three. The NIC accesses any other
         // address only if a live registration covers it.
-        errno(unsafe { ibv_post_send(self.qp.as_ptr(), next, &mut first_refused) })
+        errno(unsafe { ibv_post_send(self.qp.as_ptr(), next, &mut first_refused) }).map_err(|error| {
+            let refused = chain.iter().find(|entry| ptr::eq(*entry, first_refused));
+            explain_refusal(refused.map(|entry| entry.opcode), error)
+        })
     }
 
     /// Posts `count` empty receives. Each doorbell or credit message from the peer consumes one.
@@ -529,9 +525,40 @@ impl Drop for QueuePair {
     }
 }
 
+/// The error for a request with `opcode` that the device did not take. No query shows which operations a device has, so
+/// a doorbell that it calls invalid is reported as [`Unsupported`](io::ErrorKind::Unsupported).
+#[cold]
+fn explain_refusal(opcode: Option<ibv_wr_opcode::Type>, error: io::Error) -> io::Error {
+    let is_invalid =
+        matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS));
+    if is_invalid && opcode == Some(ibv_wr_opcode::IBV_WR_RDMA_WRITE_WITH_IMM) {
+        let why = format!("the RDMA device does not support WRITE WITH IMMEDIATE: {error}");
+        return io::Error::new(io::ErrorKind::Unsupported, why);
+    }
+    error
+}
+
 /// Logs a failed destructor call, which indicates a removed device or a bug.
 fn log_release_error(what: &str, code: i32) {
     if let Err(error) = errno(code) {
         tracing::warn!(what, %error, "cannot release an RDMA resource");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_invalid_doorbell_shows_a_missing_operation() {
+        use ibv_wr_opcode::{IBV_WR_RDMA_WRITE, IBV_WR_RDMA_WRITE_WITH_IMM};
+        let kind = |opcode, code| explain_refusal(opcode, errno(code).expect_err("it is not zero")).kind();
+        // siw negates the error number.
+        for code in [libc::EINVAL, -libc::EINVAL, libc::EOPNOTSUPP] {
+            assert_eq!(kind(Some(IBV_WR_RDMA_WRITE_WITH_IMM), code), io::ErrorKind::Unsupported);
+        }
+        assert_eq!(kind(Some(IBV_WR_RDMA_WRITE_WITH_IMM), libc::ENOMEM), io::ErrorKind::OutOfMemory);
+        assert_eq!(kind(Some(IBV_WR_RDMA_WRITE), libc::EINVAL), io::ErrorKind::InvalidInput);
+        assert_eq!(kind(None, libc::EINVAL), io::ErrorKind::InvalidInput);
     }
 }

@@ -4,6 +4,8 @@
 
 mod direct;
 pub(crate) mod failures;
+mod fork;
+mod host;
 mod peer;
 mod two_processes;
 

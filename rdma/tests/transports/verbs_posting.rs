@@ -61,10 +61,11 @@ mod verbs {
 
     #[test]
     #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
-    fn a_source_is_registered_only_under_an_unlimited_memlock() {
+    fn the_hard_memlock_applies_and_a_source_is_registered_only_if_that_is_unlimited() {
+        // No link fits in the soft limit.
         for limit in ["8192", "unlimited"] {
             let mut command = Command::new("sh");
-            command.args(["-c", &format!("ulimit -l {limit} && exec \"$0\" \"$@\"")]);
+            command.args(["-c", &format!("ulimit -l {limit} && ulimit -S -l 64 && exec \"$0\" \"$@\"")]);
             command.arg(std::env::current_exe().unwrap());
             command.args(["--exact", "verbs_posting::verbs::peer::transfers", "--ignored"]);
             // Root is exempt from the limit.
@@ -88,7 +89,7 @@ mod verbs {
             // It would fit under the limit, but a later link may need that room.
             let source = Region::create("source", WORDS).unwrap();
             source.words().iter().for_each(|word| word.store(7, Ordering::Relaxed));
-            let is_limited = getrlimit(Resource::Memlock).current.is_some();
+            let is_limited = getrlimit(Resource::Memlock).maximum.is_some();
             match link.register_source(&source) {
                 Err(LinkError::Locked { bytes: 8000, limit: Some(0x80_0000), .. }) => assert!(is_limited),
                 registered => assert!(registered.is_ok() && !is_limited, "{registered:?}"),

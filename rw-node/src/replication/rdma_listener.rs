@@ -1,21 +1,16 @@
-//! Accepts RDMA connections from ROs. The listener reopens when a device becomes available.
+//! Accepts RDMA connections from ROs. Each handshake adapts the listener to the host's current devices and addresses.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use headwater_rdma::verbs::{self, Listener, Request};
+use headwater_rdma::LinkError;
+use headwater_rdma::verbs::{Inventory, Listener, Request, Unavailable, internal};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_rw_node::verbs_door";
-
-/// The interval between attempts to listen while RDMA is unavailable.
-const RETRY: Duration = Duration::from_secs(10);
-/// The pause before a listener that worked is replaced, as after a bond failover.
-const REOPEN: Duration = Duration::from_millis(200);
 
 /// The setting `rdma`: where to listen.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,84 +32,111 @@ impl From<&str> for Rdma {
     }
 }
 
+/// Where to listen, and what to offer.
+#[derive(PartialEq, Eq, Debug)]
+struct Plan<'a> {
+    bind: IpAddr,
+    /// The only device on which to accept requests, if any.
+    device: Option<&'a str>,
+    offered: Vec<IpAddr>,
+}
+
+impl Rdma {
+    fn plan(&self, inventory: &Inventory) -> Result<Plan<'_>, Unavailable> {
+        let (device, addresses) = match self {
+            Rdma::Device(device) => match device.parse::<IpAddr>() {
+                Ok(ip) if !ip.is_unspecified() => {
+                    return Ok(Plan { bind: ip, device: None, offered: vec![ip] });
+                }
+                Ok(ip) => {
+                    let offered = inventory.addresses()?.iter().map(|address| address.ip).collect();
+                    return Ok(Plan { bind: ip, device: None, offered });
+                }
+                Err(_) => (Some(&**device), inventory.addresses_of(device)?),
+            },
+            Rdma::Auto | Rdma::Off => (None, inventory.addresses()?),
+        };
+        let offered = Vec::from_iter(addresses.iter().map(|address| address.ip));
+        // A wildcard outlasts a change of address. `::` only where needed, because on iWARP it may not include IPv4.
+        let has_ipv6 = offered.iter().any(IpAddr::is_ipv6);
+        let bind = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+        Ok(Plan { bind, device, offered })
+    }
+}
+
 /// The RDMA endpoint and its accept thread.
 pub(crate) struct RdmaListener {
+    rdma: Rdma,
     state: Arc<State>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 struct State {
     endpoint: Mutex<Endpoint>,
-    /// Signals shutdown.
-    shut: Condvar,
+    /// Signals that the endpoint has opened or shut down.
+    changed: Condvar,
 }
 
 enum Endpoint {
-    Open(Arc<Listener>, SocketAddr),
+    Open {
+        listener: Arc<Listener>,
+        address: SocketAddr,
+        /// The [`Plan::bind`] for which it was opened.
+        planned: IpAddr,
+    },
     /// Why it is not open.
     Closed(String),
     Shut,
 }
 
 impl RdmaListener {
-    /// Listens now, or once a device is available. The accept thread calls `on_request` for each connection request.
+    /// Listens now, or at the first handshake that finds a device. The accept thread calls `on_request` for each
+    /// connection request.
     pub(crate) fn open(
         rdma: Rdma,
         on_request: impl Fn(Request) + Send + 'static,
     ) -> std::io::Result<RdmaListener> {
         let state = Arc::new(State {
-            endpoint: Mutex::new(Endpoint::Closed("its `rdma` setting is off".into())),
-            shut: Condvar::new(),
+            endpoint: Mutex::new(Endpoint::Closed(String::new())),
+            changed: Condvar::new(),
         });
-        if rdma == Rdma::Off {
-            return Ok(RdmaListener { state, thread: Mutex::default() });
+        let mut listener = RdmaListener { rdma, state: state.clone(), thread: Mutex::default() };
+        if listener.rdma != Rdma::Off {
+            // Logs at start-up whether RDMA is available.
+            listener.offer();
+            let run = move || state.accept_all(&on_request);
+            *listener.thread.get_mut() =
+                Some(std::thread::Builder::new().name("rdma-listener".into()).spawn(run)?);
         }
-        // On the caller's thread, so that the first handshake can already offer RDMA.
-        let mut listener = state.listen(&rdma);
-        let shared = state.clone();
-        let run = move || {
-            loop {
-                let pause = if listener.is_some() { REOPEN } else { RETRY };
-                if let Some(listener) = listener {
-                    shared.accept_all(&listener, &on_request);
-                }
-                if shared.is_shut_within(pause) {
-                    return;
-                }
-                listener = shared.listen(&rdma);
-            }
-        };
-        let thread = std::thread::Builder::new().name("rdma-listener".into()).spawn(run)?;
-        Ok(RdmaListener { state, thread: Mutex::new(Some(thread)) })
+        Ok(listener)
     }
 
-    /// The addresses to offer to an RO, or the reason why there are none.
+    /// The addresses to offer to an RO, or the reason why there are none. The endpoint listens at each of them.
     pub(crate) fn offer(&self) -> (Vec<SocketAddr>, String) {
-        let address = match &*self.state.endpoint.lock() {
-            Endpoint::Open(_, address) => *address,
-            Endpoint::Closed(why) => return (Vec::new(), why.clone()),
-            Endpoint::Shut => return (Vec::new(), "the RW is stopping".into()),
-        };
-        if !address.ip().is_unspecified() {
-            return (vec![address], String::new());
+        if self.rdma == Rdma::Off {
+            return (Vec::new(), "its `rdma` setting is off".into());
         }
-        let on_all_devices = verbs::discover().and_then(|inventory| {
-            Ok(inventory.addresses()?.iter().map(|local| SocketAddr::new(local.ip, address.port())).collect())
-        });
-        match on_all_devices {
-            Ok(addresses) => (addresses, String::new()),
-            Err(unavailable) => (Vec::new(), unavailable.to_string()),
+        let plan = internal::inventory().and_then(|inventory| Ok(self.rdma.plan(&inventory)?));
+        let mut endpoint = self.state.endpoint.lock();
+        match plan.map_err(|unavailable| unavailable.to_string()).and_then(|plan| endpoint.follow(&plan)) {
+            Ok(addresses) => {
+                self.state.changed.notify_all();
+                (addresses, String::new())
+            }
+            Err(why) => {
+                // An open endpoint stays open: other handshakes may have offered it, and the failure may be brief.
+                if !matches!(*endpoint, Endpoint::Open { .. }) {
+                    endpoint.close(why.clone());
+                }
+                (Vec::new(), why)
+            }
         }
     }
 
     /// Closes the listener permanently, and joins its thread.
     pub(crate) fn shut_down(&self) {
-        if let Endpoint::Open(listener, _) =
-            std::mem::replace(&mut *self.state.endpoint.lock(), Endpoint::Shut)
-        {
-            listener.stop();
-        }
-        self.state.shut.notify_all();
+        self.state.endpoint.lock().replace(Endpoint::Shut);
+        self.state.changed.notify_all();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
@@ -139,66 +161,119 @@ pub(crate) fn check_tos(request: &Request, ours: Option<u8>) {
 }
 
 impl State {
-    /// Opens the endpoint, unless RDMA is unavailable or the listener has shut down.
-    fn listen(&self, rdma: &Rdma) -> Option<Arc<Listener>> {
-        match listen(rdma) {
-            Ok((listener, address)) => {
-                let listener = Arc::new(listener);
-                let mut endpoint = self.endpoint.lock();
-                if matches!(*endpoint, Endpoint::Shut) {
-                    return None;
-                }
-                info!(target: LOG_TARGET, %address, "listening for RDMA connections");
-                *endpoint = Endpoint::Open(listener.clone(), address);
-                Some(listener)
-            }
-            Err(why) => {
-                self.closed(why);
-                None
-            }
-        }
-    }
-
-    /// Passes requests on until the listener ends.
-    fn accept_all(&self, listener: &Listener, on_request: &impl Fn(Request)) {
-        loop {
+    /// Passes on the requests of each listener in turn, until shutdown.
+    fn accept_all(&self, on_request: &impl Fn(Request)) {
+        while let Some(listener) = self.wait_for_listener() {
             match listener.accept() {
                 Ok(Some(request)) => on_request(request),
-                Ok(None) => return,
-                Err(error) => return self.closed(error.to_string()),
+                // It has been replaced.
+                Ok(None) => {}
+                Err(error) => {
+                    let mut endpoint = self.endpoint.lock();
+                    if matches!(&*endpoint, Endpoint::Open { listener: open, .. } if Arc::ptr_eq(open, &listener))
+                    {
+                        endpoint.close(error.to_string());
+                    }
+                }
             }
         }
     }
 
-    fn closed(&self, why: String) {
-        match &mut *self.endpoint.lock() {
-            Endpoint::Shut => {}
-            Endpoint::Closed(before) if *before == why => {}
-            endpoint => {
-                info!(target: LOG_TARGET, %why, "RDMA unavailable; remote ROs use tcp");
-                *endpoint = Endpoint::Closed(why);
-            }
-        }
-    }
-
-    fn is_shut_within(&self, time: Duration) -> bool {
+    /// `None` after shutdown.
+    fn wait_for_listener(&self) -> Option<Arc<Listener>> {
         let mut endpoint = self.endpoint.lock();
-        let open = |endpoint: &mut Endpoint| !matches!(endpoint, Endpoint::Shut);
-        self.shut.wait_while_for(&mut endpoint, open, time);
-        matches!(*endpoint, Endpoint::Shut)
+        loop {
+            match &*endpoint {
+                Endpoint::Open { listener, .. } => return Some(listener.clone()),
+                Endpoint::Closed(_) => self.changed.wait(&mut endpoint),
+                Endpoint::Shut => return None,
+            }
+        }
     }
 }
 
-fn listen(rdma: &Rdma) -> Result<(Listener, SocketAddr), String> {
-    verbs::devices().map_err(|unavailable| unavailable.to_string())?;
-    let ip = match rdma {
-        Rdma::Device(device) => device
-            .parse()
-            .or_else(|_| verbs::address_of(device))
-            .map_err(|unavailable| unavailable.to_string())?,
-        Rdma::Auto | Rdma::Off => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-    };
-    let listener = Listener::bind(SocketAddr::new(ip, 0)).map_err(|error| error.to_string())?;
-    let address = listener.address().map_err(|error| error.to_string())?;
-    Ok((listener, address))
+impl Endpoint {
+    /// Listens as `plan` says, unless it does already. Returns the addresses to offer.
+    fn follow(&mut self, plan: &Plan<'_>) -> Result<Vec<SocketAddr>, String> {
+        let address = match self {
+            Endpoint::Shut => return Err("the RW is stopping".into()),
+            Endpoint::Open { address, planned, .. } if *planned == plan.bind => *address,
+            Endpoint::Open { .. } | Endpoint::Closed(_) => {
+                let listener = Arc::new(listen(plan).map_err(|error| error.to_string())?);
+                let address = listener.address().map_err(|error| error.to_string())?;
+                info!(target: LOG_TARGET, %address, device = plan.device, "listening for RDMA connections");
+                self.replace(Endpoint::Open { listener, address, planned: plan.bind });
+                address
+            }
+        };
+        let covered = plan.offered.iter().filter(|ip| ip.is_ipv4() || address.is_ipv6());
+        let offered = Vec::from_iter(covered.map(|ip| SocketAddr::new(*ip, address.port())));
+        if offered.is_empty() {
+            return Err("it listens for RDMA on IPv4 only, and has no such address".into());
+        }
+        Ok(offered)
+    }
+
+    fn close(&mut self, why: String) {
+        match self {
+            Endpoint::Shut => {}
+            Endpoint::Closed(before) if *before == why => {}
+            _ => {
+                info!(target: LOG_TARGET, %why, "RDMA unavailable; remote ROs use tcp");
+                self.replace(Endpoint::Closed(why));
+            }
+        }
+    }
+
+    /// Invariant: a listener is stopped when it is replaced, so the accept thread never waits on an old one.
+    fn replace(&mut self, next: Endpoint) {
+        if let Endpoint::Open { listener, .. } = std::mem::replace(self, next) {
+            listener.stop();
+        }
+    }
+}
+
+fn listen(plan: &Plan<'_>) -> Result<Listener, LinkError> {
+    let bind = |ip| internal::bind_listener(SocketAddr::new(ip, 0), plan.device);
+    match bind(plan.bind) {
+        // One device without IPv6, such as erdma, fails the wildcard for all.
+        Err(error) if plan.bind == Ipv6Addr::UNSPECIFIED => {
+            bind(Ipv4Addr::UNSPECIFIED.into()).map_err(|_| error)
+        }
+        bound => bound,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_rdma::verbs::{Address, Device, Port};
+
+    use super::*;
+
+    /// The address to bind, the device and the offered addresses, on a host whose `rxe0` has the addresses `ips`.
+    fn plan(setting: &str, ips: &[&str]) -> Result<String, Unavailable> {
+        let port = Port { number: 1, active: true, infiniband: false, mtu: 1024, gids: Vec::new() };
+        let devices = ["rxe0", "rxe1"].map(|name| Device { name: name.into(), ports: vec![port.clone()] });
+        let bound = ips.iter().map(|ip| (*ip, "rxe0")).chain([("10.1.0.1", "rxe1")]);
+        let bound = bound.map(|(ip, device)| Address::new(ip.parse().unwrap(), 24, "eth", device, 1));
+        let rdma = Rdma::from(setting);
+        let Plan { bind, device, offered } = rdma.plan(&Inventory::new(devices.into(), bound.collect()))?;
+        Ok(format!("{bind} {} {offered:?}", device.unwrap_or("any")))
+    }
+
+    #[test]
+    fn a_named_device_offers_all_its_current_addresses_and_no_others() {
+        assert_eq!(plan("rxe0", &["10.0.0.1"]).unwrap(), "0.0.0.0 rxe0 [10.0.0.1]");
+        assert_eq!(plan("rxe0", &["fd00::2", "10.0.0.2"]).unwrap(), ":: rxe0 [10.0.0.2, fd00::2]");
+        assert!(matches!(plan("rxe0", &[]), Err(Unavailable::NoAddress(_))));
+        assert!(matches!(plan("rxe2", &[]), Err(Unavailable::NoSuchDevice(_))));
+    }
+
+    #[test]
+    fn an_address_offers_only_itself_and_a_wildcard_every_device() {
+        assert_eq!(plan("10.0.0.1", &["10.0.0.1", "10.0.0.2"]).unwrap(), "10.0.0.1 any [10.0.0.1]");
+        for setting in ["auto", "0.0.0.0"] {
+            assert_eq!(plan(setting, &["10.0.0.1"]).unwrap(), "0.0.0.0 any [10.0.0.1, 10.1.0.1]");
+        }
+    }
 }

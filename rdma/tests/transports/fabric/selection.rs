@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use headwater_rdma::verbs::internal::mtu_of;
 use headwater_rdma::verbs::{Address, Device, Gid, GidKind, Inventory, Port, Unavailable};
 
 const V1: &[GidKind] = &[GidKind::RoceV1];
@@ -122,9 +123,17 @@ fn loopback_and_link_local_ipv6_are_not_offered_and_link_local_ipv4_comes_last()
 }
 
 #[test]
-fn iwarp_is_not_offered() {
+fn iwarp_is_offered_although_its_gid_has_no_address() {
     let port = ethernet(&[GidKind::InfiniBand], &["200:ff:fe01::"]);
-    assert!(host(&[("siw0", &[port])], &["10.0.0.1/24 eth0 siw0 1"]).usable().is_empty());
+    assert_eq!(ips(host(&[("erdma_0", &[port])], &["10.0.0.1/24 eth0 erdma_0 1"]).addresses()), ["10.0.0.1"]);
+}
+
+#[test]
+fn an_address_has_the_mtu_of_its_port() {
+    let ports = [infiniband(), Port { mtu: 4096, ..infiniband() }];
+    let host = host(&[("mlx4_0", &ports)], &["10.1.0.1/24 ib0 mlx4_0 1", "10.2.0.1/24 ib1 mlx4_0 2"]);
+    let mtu = |ip: &str| mtu_of(&host, ip.parse().unwrap());
+    assert_eq!(["10.1.0.1", "10.2.0.1", "10.3.0.1"].map(mtu), [Some(1024), Some(4096), None]);
 }
 
 fn two_fabrics() -> Inventory {

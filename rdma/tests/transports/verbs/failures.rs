@@ -195,7 +195,7 @@ fn run(ip: &mut Child, commands: &str) {
 }
 
 /// The network interface of the device that has this address.
-fn interface(address: IpAddr) -> String {
+pub(super) fn interface(address: IpAddr) -> String {
     let devices = verbs::devices().unwrap();
     let has = |device: &&verbs::Device| device.ports[0].gids.iter().any(|gid| gid.ip() == Some(address));
     let device = &devices.iter().find(has).unwrap().name;
