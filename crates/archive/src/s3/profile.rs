@@ -1,8 +1,16 @@
-//! Takes credentials from a profile in the shared credentials file, which another program may renew at any time.
+//! Takes credentials from a profile in the shared AWS files, which another program may renew at any time.
 //!
-//! The store renews the credentials of roles by itself, but does not read that file.
+//! The store renews the credentials of roles by itself, but does not read those files.
+//!
+//! Invariant: a request is signed as the host's role only if the profile names no identity. A profile that names one
+//! that cannot be obtained, or that is named and missing, fails the request.
 
-use std::path::PathBuf;
+mod identity;
+#[cfg(test)]
+mod tests;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,70 +20,132 @@ use object_store::aws::{AwsCredential, AwsCredentialProvider};
 use tokio::sync::Mutex;
 use tracing::warn;
 
+use self::identity::Identity;
 use crate::blocking;
 
-/// A request reads the file again if it was last read this long ago.
+/// A request reads the files again if they were last read this long ago.
 const REFRESH: Duration = Duration::from_secs(1);
 
 /// Where credentials are.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Profile {
-    file: PathBuf,
-    name: String,
+    /// `None` if only `AWS_CONFIG_FILE` is set.
+    credentials: Option<PathBuf>,
+    config: PathBuf,
+    /// `None` unless `AWS_PROFILE` is set.
+    name: Option<String>,
+}
+
+/// What signs requests.
+#[derive(Clone)]
+enum Signer {
+    Keys(Arc<AwsCredential>),
+    /// The role of the container or the instance.
+    Role,
+    /// Requests fail with this message.
+    Refused(String),
 }
 
 impl Profile {
     /// The profile that the variables name, unless they also have credentials that take precedence.
     pub(crate) fn of(variables: &[(String, String)]) -> Option<Profile> {
         let get = |wanted| variables.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
-        let (file, name) = (get("AWS_SHARED_CREDENTIALS_FILE"), get("AWS_PROFILE"));
-        file.or(name)
-            .filter(|_| get("AWS_ACCESS_KEY_ID").or(get("AWS_WEB_IDENTITY_TOKEN_FILE")).is_none())?;
-        let default = || std::env::home_dir().unwrap_or_default().join(".aws/credentials");
+        let [credentials, config, name] =
+            ["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE", "AWS_PROFILE"].map(get);
+        // The store ignores a token without a role.
+        let web_identity = get("AWS_WEB_IDENTITY_TOKEN_FILE").and(get("AWS_ROLE_ARN"));
+        credentials.or(config).or(name).filter(|_| get("AWS_ACCESS_KEY_ID").or(web_identity).is_none())?;
+        let in_home = |file| std::env::home_dir().unwrap_or_default().join(".aws").join(file);
         Some(Profile {
-            file: file.map_or_else(default, PathBuf::from),
-            name: name.unwrap_or("default").into(),
+            credentials: credentials.map(PathBuf::from).or_else(|| name.map(|_| in_home("credentials"))),
+            config: config.map_or_else(|| in_home("config"), PathBuf::from),
+            name: name.map(Into::into),
         })
     }
 
-    /// Provides its credentials, or those of `fallback` for as long as it has never had any.
-    pub(crate) fn or(self, fallback: AwsCredentialProvider) -> AwsCredentialProvider {
-        Arc::new(Provider { profile: self, fallback, refresh: REFRESH, state: Mutex::default() })
+    /// Provides its credentials, or those of `role` for as long as it names no identity.
+    pub(crate) fn or(self, role: AwsCredentialProvider) -> AwsCredentialProvider {
+        Arc::new(Provider { profile: self, role, refresh: REFRESH, state: Mutex::default() })
     }
-}
 
-/// The keys of the section `profile`. The store panics when it signs with a value that has control characters.
-fn parse(text: &str, profile: &str) -> Option<AwsCredential> {
-    let is_header = |line: &str| {
-        line.strip_prefix('[')
-            .and_then(|rest| rest.split_once(']'))
-            .is_some_and(|(name, _)| name.trim() == profile)
-    };
-    let get = |wanted: &str| {
-        let section = text.lines().map(str::trim).skip_while(|line| !is_header(line)).skip(1);
-        let pairs = section.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-        let (_, value) = pairs.filter(|(key, _)| key.trim().eq_ignore_ascii_case(wanted)).last()?;
-        // A comment can follow the value.
-        value.split_whitespace().next().filter(|value| !value.contains(char::is_control)).map(str::to_owned)
-    };
-    Some(AwsCredential {
-        key_id: get("aws_access_key_id")?,
-        secret_key: get("aws_secret_access_key")?,
-        token: get("aws_session_token"),
-    })
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or("default")
+    }
+
+    /// Fails if a file that could name an identity cannot be read.
+    fn read(&self) -> Result<Identity, String> {
+        let read = |path: &Path, may_be_absent: bool| match std::fs::read_to_string(path) {
+            Err(error)
+                if may_be_absent
+                    && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                Ok(String::new())
+            }
+            read => {
+                read.map_err(|error| format!("cannot read {}: {error}; make it readable", path.display()))
+            }
+        };
+        // Without a profile's name, the variable that names this file is what selects the identity.
+        let credentials =
+            self.credentials.as_deref().map(|path| read(path, self.name.is_some())).transpose()?;
+        let config = read(&self.config, true);
+        let texts = [credentials.as_deref(), config.as_deref().ok()].map(Option::unwrap_or_default);
+        match identity::of(self.name(), texts[0], texts[1]) {
+            keys @ Identity::Keys { .. } => Ok(keys),
+            other => config.map(|_| other),
+        }
+    }
+
+    /// The signer once the files have said `found`, and what to warn of.
+    fn decide(&self, previous: Option<Signer>, found: Result<Identity, String>) -> (Signer, Option<String>) {
+        let files =
+            Vec::from_iter(self.credentials.iter().chain([&self.config]).map(|path| path.to_string_lossy()));
+        let files = files.join(" or ");
+        let is_missing = matches!(found, Ok(Identity::Missing));
+        let why = match found {
+            Ok(Identity::Keys { keys, ignored }) => {
+                let warning =
+                    ignored.map(|setting| format!("`{setting}` is not supported; using the profile's keys"));
+                return (Signer::Keys(keys.into()), warning);
+            }
+            Ok(Identity::Unsupported(setting)) => Some(format!(
+                "it sets `{setting}` in {files}, which Headwater does not support; have another program write the \
+                 identity's keys to a credentials file, and set AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE to select them"
+            )),
+            Ok(Identity::Incomplete) => Some(format!(
+                "its keys in {files} are incomplete; set both aws_access_key_id and aws_secret_access_key"
+            )),
+            Ok(Identity::Missing) if self.name.is_some() => {
+                Some(format!("it is not in {files}; add it, or correct or unset AWS_PROFILE"))
+            }
+            Ok(Identity::Missing | Identity::Unspecified) => None,
+            Err(why) => Some(why),
+        };
+        // A file that is being rewritten can be missing or empty, which must not change the identity.
+        match (previous, why) {
+            (Some(keys @ Signer::Keys(_)), why) => {
+                let why = why.unwrap_or_else(|| format!("it has no keys in {files}"));
+                (keys, Some(format!("still using its last keys, because {why}")))
+            }
+            (_, Some(why)) => {
+                (Signer::Refused(format!("cannot use the AWS profile `{}`: {why}", self.name())), Some(why))
+            }
+            (Some(refused @ Signer::Refused(_)), None) if is_missing => (refused, None),
+            (_, None) => (Signer::Role, None),
+        }
+    }
 }
 
 #[derive(Default)]
 struct State {
-    read: Option<Instant>,
-    /// The last valid contents. They stay in use while the file is missing or being rewritten.
-    credential: Option<Arc<AwsCredential>>,
-    is_failing: bool,
+    /// When the files were last read, and the result.
+    latest: Option<(Instant, Signer)>,
+    warning: Option<String>,
 }
 
 struct Provider {
     profile: Profile,
-    fallback: AwsCredentialProvider,
+    role: AwsCredentialProvider,
     refresh: Duration,
     state: Mutex<State>,
 }
@@ -87,92 +157,32 @@ impl std::fmt::Debug for Provider {
     }
 }
 
+impl Provider {
+    async fn signer(&self) -> Signer {
+        let mut state = self.state.lock().await;
+        let previous = match state.latest.clone() {
+            Some((read, signer)) if read.elapsed() < self.refresh => return signer,
+            latest => latest.map(|(_, signer)| signer),
+        };
+        let profile = self.profile.clone();
+        let (signer, warning) = self.profile.decide(previous, blocking(move || profile.read()).await);
+        if let Some(error) = warning.as_ref().filter(|_| warning != state.warning) {
+            warn!(error, profile = self.profile.name(), "problem with the AWS profile");
+        }
+        *state = State { latest: Some((Instant::now(), signer.clone())), warning };
+        signer
+    }
+}
+
 #[async_trait]
 impl CredentialProvider for Provider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let (mut state, Profile { file, name }) = (self.state.lock().await, &self.profile);
-        if state.read.is_none_or(|at| at.elapsed() >= self.refresh) {
-            let path = file.clone();
-            let text =
-                blocking(move || std::fs::read_to_string(path)).await.map_err(|error| error.to_string());
-            let found = text.and_then(|text| {
-                parse(&text, name)
-                    .ok_or_else(|| "it needs aws_access_key_id and aws_secret_access_key".into())
-            });
-            state.read = Some(Instant::now());
-            match (std::mem::replace(&mut state.is_failing, found.is_err()), found) {
-                (_, Ok(credential)) => state.credential = Some(credential.into()),
-                (false, Err(error)) => {
-                    warn!(error, file = %file.display(), profile = name, "cannot read the AWS profile")
-                }
-                (true, Err(_)) => {}
-            }
-        }
-        let credential = state.credential.clone();
-        drop(state);
-        match credential {
-            Some(credential) => Ok(credential),
-            None => self.fallback.get_credential().await,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use object_store::StaticCredentialProvider;
-
-    use super::*;
-
-    #[test]
-    fn a_profile_is_used_only_if_a_variable_names_it_and_none_has_credentials() {
-        let of = |names: &[&str]| {
-            Profile::of(&Vec::from_iter(names.iter().map(|name| (format!("AWS_{name}"), "x".into()))))
-        };
-        assert_eq!(
-            of(&["SHARED_CREDENTIALS_FILE"]),
-            Some(Profile { file: "x".into(), name: "default".into() })
-        );
-        assert!(
-            of(&["PROFILE"])
-                .is_some_and(|found| found.name == "x" && found.file.ends_with(".aws/credentials"))
-        );
-        for names in [&["REGION"][..], &["PROFILE", "ACCESS_KEY_ID"], &["PROFILE", "WEB_IDENTITY_TOKEN_FILE"]]
-        {
-            assert_eq!(of(names), None, "{names:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn credentials_follow_the_file_and_outlast_an_invalid_one() {
-        let keys = |id: &str, token: Option<&str>| AwsCredential {
-            key_id: id.into(),
-            secret_key: "s=".into(),
-            token: token.map(Into::into),
-        };
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let provider = Provider {
-            profile: Profile { file: file.path().into(), name: "p".into() },
-            fallback: Arc::new(StaticCredentialProvider::new(keys("role", None))),
-            refresh: Duration::ZERO,
-            state: Mutex::default(),
-        };
-        for (text, expected) in [
-            ("[p]\n[q]\naws_access_key_id=q\naws_secret_access_key=s=", keys("role", None)),
-            (
-                "[ p ] # x\r\naws_access_key_id = a ; x\r\nAWS_SECRET_ACCESS_KEY=s=\r\n#aws_session_token=t",
-                keys("a", None),
-            ),
-            ("[p]\naws_access_key_id=b", keys("a", None)),
-            ("[p]\naws_access_key_id=b\0\naws_secret_access_key=s=", keys("a", None)),
-            (
-                "[q]\n[p]\naws_access_key_id=b\naws_secret_access_key=s=\naws_session_token=t",
-                keys("b", Some("t")),
-            ),
-        ] {
-            std::fs::write(file.path(), text).unwrap();
-            assert_eq!(*provider.get_credential().await.unwrap(), expected, "{text}");
+        match self.signer().await {
+            Signer::Keys(keys) => Ok(keys),
+            Signer::Role => self.role.get_credential().await,
+            Signer::Refused(why) => Err(object_store::Error::Generic { store: "S3", source: why.into() }),
         }
     }
 }
