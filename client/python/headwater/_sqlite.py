@@ -6,7 +6,8 @@ import fcntl
 import os
 import threading
 from abc import ABC, abstractmethod
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any
 from weakref import WeakSet
@@ -58,7 +59,10 @@ class SQLiteState(ABC):
         """Applies one change, within the batch's transaction. It cannot commit."""
 
     def configure(self, db: sqlite3.Connection) -> None:  # noqa: B027
-        """Prepares each new connection, as with a row factory or SQL functions."""
+        """Prepares each new connection, as with a row factory or SQL functions.
+
+        The view controls its transactions itself, whatever `autocommit` and `isolation_level` are.
+        """
 
     def position(self) -> str | None:
         return self.__position
@@ -66,9 +70,9 @@ class SQLiteState(ABC):
     def apply(self, batch: Batch) -> None:
         # An idle reader's transaction would make SQLite's WAL grow without bound.
         for reader in self.__snapshots:
-            reader.rollback()
+            _end(reader, "ROLLBACK")
         self.__snapshots.clear()
-        with self.__writer as db:
+        with _committing(self.__writer) as db:
             db.execute("BEGIN IMMEDIATE")
             # V1: a commit in `handle` would store effects without their position.
             db.set_authorizer(_deny_transactions)
@@ -83,7 +87,7 @@ class SQLiteState(ABC):
         self.__position = batch.position
 
     def reset(self) -> None:
-        with self.__writer as db:
+        with _committing(self.__writer) as db:
             drops = "".join(f"DROP {kind} IF EXISTS {name};" for kind, name in _tables(db))
             db.executescript(f"BEGIN IMMEDIATE; PRAGMA defer_foreign_keys = ON; {drops} {self.schema}")
             db.execute("CREATE TABLE headwater_view (position TEXT, schema TEXT, version INTEGER)")
@@ -135,6 +139,8 @@ class SQLiteState(ABC):
     def __connect(self) -> sqlite3.Connection:
         db = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, factory=_Connection)
         self.configure(db)
+        # Setting `autocommit` to False begins a transaction.
+        _end(db, "COMMIT")
         return db
 
     def __stored_position(self, db: sqlite3.Connection) -> str | None:
@@ -142,10 +148,31 @@ class SQLiteState(ABC):
         return next((position for (position,) in _rows(db, query, self.schema, self.version)), None)
 
 
+def _end(db: sqlite3.Connection, statement: str) -> None:
+    """Ends any transaction. Depending on `autocommit`, `commit()` and `rollback()` do nothing or begin another."""
+    if db.in_transaction:
+        db.execute(statement)
+
+
+@contextmanager
+def _committing(db: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
+    """Commits the transaction that the block begins, or rolls it back after an exception."""
+    try:
+        yield db
+        db.execute("COMMIT")
+    finally:
+        _end(db, "ROLLBACK")
+
+
 def _rows(db: sqlite3.Connection, query: str, *parameters: object) -> list[Any]:
+    """Tuples with `str` for text, whichever factories `configure` has set."""
     cursor = db.cursor()
     cursor.row_factory = None
-    return cursor.execute(query, parameters).fetchall()
+    text_factory, db.text_factory = db.text_factory, str
+    try:
+        return cursor.execute(query, parameters).fetchall()
+    finally:
+        db.text_factory = text_factory
 
 
 def _tables(db: sqlite3.Connection) -> list[tuple[str, str]]:

@@ -108,6 +108,38 @@ def test_it_resumes_unless_its_schema_or_version_has_changed(client, prefix, pat
     assert [handled(version=2), handled(version=2, schema="CREATE TABLE t (shard, seqno)")] == [2, 7]
 
 
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("isolation_level", "DEFERRED"),
+        ("isolation_level", "EXCLUSIVE"),
+        ("text_factory", bytes),
+        *(("autocommit", value) for value in (True, False) if hasattr(sqlite3.Connection, "autocommit")),
+    ],
+)
+def test_it_works_in_any_mode_that_configure_sets(client, prefix, path, name, value):
+    class Configured(Rows):
+        def configure(self, db):
+            setattr(db, name, value)
+            # With an isolation level, this begins a transaction.
+            db.execute("CREATE TEMP TABLE scratch (x)")
+            db.execute("INSERT INTO scratch VALUES (1)")
+
+    with client.view(prefix, Configured(path)) as view, closing(sqlite3.connect(path, timeout=0)) as db:
+        assert count(view) == 0
+        client.append(prefix, b"")
+        wait_until(lambda: db.execute("SELECT * FROM t").fetchall(), "the view has committed")
+        wait_until(lambda: db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall() == [(0, 0, 0)], "the WAL is empty")
+        assert count(view) == 1
+    with client.view(prefix, state := Configured(path)) as view, closing(sqlite3.connect(path, timeout=0)) as db:
+        assert (count(view), state.handled) == (1, 0)
+        client.commit(hw.Commit().append(prefix, b"").append(prefix, b"!COMMIT"))
+        with pytest.raises(hw.ViewError):
+            count(view)
+        db.execute("BEGIN IMMEDIATE")
+        assert len(db.execute("SELECT * FROM t").fetchall()) == 1
+
+
 def test_an_unfinished_cursor_makes_no_later_read_stale(client, prefix, path):
     client.commit(hw.Commit().append(prefix, b"").append(prefix, b"").append(prefix, b""))
     with client.view(prefix, Rows(path)) as view:
