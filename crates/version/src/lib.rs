@@ -15,8 +15,11 @@ const ARCHIVED: &str = "archived-commit";
 /// Expands to a `&'static str` with the version and the abbreviated commit. Uncommitted changes are not marked.
 ///
 /// The commit is the first that exists of: the variable `SOURCE_COMMIT`, the commit of a `git archive`, and `HEAD`.
+///
+/// Given names of the caller's cargo features, as in `version!(s3, verbs)`, it adds a line that lists the enabled ones.
+/// That form allocates its text and never frees it.
 #[proc_macro]
-pub fn version(_: TokenStream) -> TokenStream {
+pub fn version(features: TokenStream) -> TokenStream {
     // The caller's directory, as of this compilation. Both crates are in `crates/`.
     let caller = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let given = env::var("SOURCE_COMMIT").ok().filter(|commit| !commit.is_empty());
@@ -33,7 +36,20 @@ pub fn version(_: TokenStream) -> TokenStream {
     for path in inputs.iter().filter_map(|path| path.to_str()) {
         tracked += &format!("#[cfg(not(test))] const _: &[u8] = include_bytes!({path:?});");
     }
-    format!("{{ {tracked} {text:?} }}").parse().expect("the expansion is valid Rust")
+    let value =
+        if features.is_empty() { format!("{text:?}") } else { with_features(&text, &features.to_string()) };
+    format!("{{ {tracked} {value} }}").parse().expect("the expansion is valid Rust")
+}
+
+/// Code that appends the line of features to `text`. Only the caller's compilation knows which are enabled.
+fn with_features(text: &str, features: &str) -> String {
+    let names = features.split(',').map(str::trim);
+    let names = String::from_iter(names.map(|name| format!("#[cfg(feature = {name:?})] {name:?},")));
+    format!(
+        r#"let enabled: &[&str] = &[{names}];
+        let list = if enabled.is_empty() {{ "none".to_owned() }} else {{ enabled.join(" ") }};
+        &*[{text:?}, "\nfeatures: ", &list].concat().leak()"#
+    )
 }
 
 /// The commit of the source tree that has this crate in `dir`, and files of which one changes when that commit does.
