@@ -1,5 +1,9 @@
 """The Headwater client. Start with `Client.connect` or `AsyncClient.connect`."""
 
+# It must precede every import of the extension.
+from . import _interpreter  # noqa: F401
+
+# isort: split
 from . import _coroutines, _head_map, _view
 from ._errors import (
     AccessError,
@@ -17,7 +21,7 @@ from ._errors import (
     ViewError,
 )
 from ._head_map import AsyncHeadMap, HeadMap
-from ._native import AsyncClient, AsyncStream, Client, Commit, Stream, __version__
+from ._native import HAS_VERBS, AsyncClient, AsyncStream, Client, Commit, Stream, __version__
 from ._sqlite import SQLiteState
 from ._types import (
     Batch,
@@ -46,6 +50,7 @@ for _class, _name, _method in [
     setattr(_class, _name, _method)
 
 __all__ = [
+    "HAS_VERBS",
     "AccessError",
     "AsyncClient",
     "AsyncHeadMap",

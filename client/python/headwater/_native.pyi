@@ -26,6 +26,7 @@ from ._types import (
 from ._view import AsyncView, View, ViewState
 
 __all__ = [
+    "HAS_VERBS",
     "AsyncClient",
     "AsyncStream",
     "BaseClient",
@@ -41,6 +42,8 @@ __all__ = [
     "__version__",
 ]
 __version__: str
+HAS_VERBS: bool
+"""Whether this build has the RDMA transport."""
 
 _T_co = TypeVar("_T_co", covariant=True)
 _State = TypeVar("_State", bound=ViewState)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from local_cluster import Cluster
 
-from headwater import AsyncClient, Client, ReplicaOptions
+from headwater import HAS_VERBS, AsyncClient, Client, ReplicaOptions
 
 
 def counts():
@@ -38,6 +38,7 @@ async def check(kind, nodes, address):
 
 
 if __name__ == "__main__":
+    assert HAS_VERBS
     rw, ours = os.environ["RDMA_ADDRESSES"].split(",")
     flags = ["--rdma", rw, "--lease", "30s"]
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), *flags, replicas=0) as cluster:
