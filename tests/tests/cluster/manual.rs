@@ -1,5 +1,6 @@
 //! The manual agrees with the tree and with the programs.
 
+mod builds;
 mod commands;
 mod deploy;
 mod examples;

@@ -11,7 +11,15 @@ use super::terminal::Terminal;
 /// Prefixes of the commands that are not run, and why.
 const NOT_RUN: &[(&[&str], &str)] = &[
     (
-        &["cargo build", "cargo install", "export PATH=", "scripts/demo", "scripts/package"],
+        &[
+            "cargo build",
+            "cargo install",
+            "pip install",
+            "pip wheel",
+            "export PATH=",
+            "scripts/demo",
+            "scripts/package",
+        ],
         "needs an optimized build",
     ),
     (&["cargo test", "cargo run -p headwater-model", "scripts/test", "scripts/check"], "runs tests itself"),
