@@ -72,8 +72,7 @@ use crate::output::Output;
 
 /// Read, write, administer and test a Headwater cluster: one primary (RW) and its read replicas (ROs)
 #[derive(Parser, Debug)]
-#[command(name = "headwater", version = headwater_version::version!(), after_help = Exit::HELP)]
-#[command(long_version = headwater_version::version!(s3, verbs))]
+#[command(name = "headwater", version = headwater_version::version!(s3, verbs), after_help = Exit::HELP)]
 #[command(after_long_help = [Exit::HELP, help!("headwater")].join("\n\n"))]
 // Lists the global options after those of a command.
 #[command(next_display_order = 100)]

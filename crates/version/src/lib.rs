@@ -16,7 +16,8 @@ const ARCHIVED: &str = "archived-commit";
 ///
 /// The commit is the first that exists of: the variable `SOURCE_COMMIT`, the commit of a `git archive`, and `HEAD`.
 ///
-/// Given names of the caller's cargo features, as in `version!(s3, verbs)`, it adds a line that lists the enabled ones.
+/// Given names of the caller's cargo features, as in `version!(s3, verbs)`, it appends the enabled ones. They stay on
+/// the same line, because scripts take the version from the second word of the whole output.
 /// That form allocates its text and never frees it.
 #[proc_macro]
 pub fn version(features: TokenStream) -> TokenStream {
@@ -41,14 +42,14 @@ pub fn version(features: TokenStream) -> TokenStream {
     format!("{{ {tracked} {value} }}").parse().expect("the expansion is valid Rust")
 }
 
-/// Code that appends the line of features to `text`. Only the caller's compilation knows which are enabled.
+/// Code that appends the features to `text`. Only the caller's compilation knows which are enabled.
 fn with_features(text: &str, features: &str) -> String {
     let names = features.split(',').map(str::trim);
     let names = String::from_iter(names.map(|name| format!("#[cfg(feature = {name:?})] {name:?},")));
     format!(
         r#"let enabled: &[&str] = &[{names}];
         let list = if enabled.is_empty() {{ "none".to_owned() }} else {{ enabled.join(" ") }};
-        &*[{text:?}, "\nfeatures: ", &list].concat().leak()"#
+        &*[{text:?}, " features: ", &list].concat().leak()"#
     )
 }
 

@@ -45,7 +45,7 @@ const SYNTAX: &str = "\
 static VERSION: OnceLock<&str> = OnceLock::new();
 
 /// Sets what `--version` prints after the program's name; the default is this crate's version. Only the first call
-/// counts. `-V` prints only the first line.
+/// counts.
 ///
 /// The program supplies it, so that a new commit rebuilds no library.
 pub fn set_version(version: &'static str) {
@@ -137,10 +137,8 @@ pub(crate) fn with_flags(command: Command, flags: &[Flag<'_>], defaults: &Value)
         flag.help_heading(heading).long_help(format!("{summary}{details}")).help(summary)
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
-    let version = VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"));
     command
-        .version(version.lines().next().unwrap_or_default())
-        .long_version(version)
+        .version(VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION")))
         .arg(config.help("TOML file with any of the settings below [env: HEADWATER_CONFIG]"))
         .arg(Arg::new(MAN).long(MAN).hide(true).action(ArgAction::SetTrue).help("Print the man page"))
         .args(flags)

@@ -30,13 +30,11 @@ fn every_command_line_parses() {
 fn every_program_prints_its_version_and_commit() {
     let dir = tempfile::tempdir().unwrap();
     for program in ["headwater", "rw-node", "ro-node"] {
-        let print = |flag| {
-            String::from_utf8(succeed(&mut command(dir.path(), &format!("{program} {flag}")))).unwrap()
-        };
-        let text = print("-V");
-        assert_eq!(print("--version").split_inclusive('\n').next(), Some(text.as_str()));
+        let text =
+            String::from_utf8(succeed(&mut command(dir.path(), &format!("{program} --version")))).unwrap();
         let rest = text.strip_prefix(&format!("{program} {} (", env!("CARGO_PKG_VERSION")));
-        let commit = rest.and_then(|rest| rest.strip_suffix(")\n")).expect(&text);
+        let (commit, _) = rest.and_then(|rest| rest.split_once(") features: ")).expect(&text);
+        assert_eq!(text.lines().count(), 1, "{text}");
         let is_hash = commit.len() == 7 && commit.bytes().all(|digit| digit.is_ascii_hexdigit());
         assert!(is_hash || commit == "unknown commit", "{text}");
     }

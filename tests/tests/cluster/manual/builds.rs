@@ -30,7 +30,7 @@ fn the_version_lists_the_features() {
     for name in PROGRAMS {
         let output = Command::new(program(name)).arg("--version").output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
-        let features = Vec::from_iter(text.split_once("\nfeatures: ").expect(&text).1.split_whitespace());
+        let features = Vec::from_iter(text.split_once(" features: ").expect(&text).1.split_whitespace());
         assert!(features.contains(&"s3"), "{text}");
         assert_eq!(features.contains(&"etcd"), name != "headwater", "{text}");
         assert_eq!(features.contains(&"verbs"), cfg!(feature = "verbs"), "{text}");
