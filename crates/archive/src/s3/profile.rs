@@ -32,6 +32,8 @@ pub(crate) struct Profile {
     /// `None` if only `AWS_CONFIG_FILE` is set.
     credentials: Option<PathBuf>,
     config: PathBuf,
+    /// Whether `AWS_CONFIG_FILE` or `AWS_PROFILE` has asked for `config`. Otherwise it may be another user's.
+    needs_config: bool,
     /// `None` unless `AWS_PROFILE` is set.
     name: Option<String>,
 }
@@ -59,6 +61,7 @@ impl Profile {
         Some(Profile {
             credentials: credentials.map(PathBuf::from).or_else(|| name.map(|_| in_home("credentials"))),
             config: config.map_or_else(|| in_home("config"), PathBuf::from),
+            needs_config: config.or(name).is_some(),
             name: name.map(Into::into),
         })
     }
@@ -88,7 +91,8 @@ impl Profile {
         // Without a profile's name, the variable that names this file is what selects the identity.
         let credentials =
             self.credentials.as_deref().map(|path| read(path, self.name.is_some())).transpose()?;
-        let config = read(&self.config, true);
+        let config = read(&self.config, true)
+            .or_else(|why| if self.needs_config { Err(why) } else { Ok(String::new()) });
         let texts = [credentials.as_deref(), config.as_deref().ok()].map(Option::unwrap_or_default);
         match identity::of(self.name(), texts[0], texts[1]) {
             keys @ Identity::Keys { .. } => Ok(keys),
@@ -115,7 +119,8 @@ impl Profile {
             Ok(Identity::Incomplete) => Some(format!(
                 "its keys in {files} are incomplete; set both aws_access_key_id and aws_secret_access_key"
             )),
-            Ok(Identity::Missing) if self.name.is_some() => {
+            // As in the AWS SDKs, the default profile need not exist.
+            Ok(Identity::Missing) if self.name() != "default" => {
                 Some(format!("it is not in {files}; add it, or correct or unset AWS_PROFILE"))
             }
             Ok(Identity::Missing | Identity::Unspecified) => None,

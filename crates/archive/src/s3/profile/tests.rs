@@ -21,6 +21,7 @@ impl Host {
             profile: Profile {
                 credentials: Some(dir.path().join("credentials")),
                 config: dir.path().join("config"),
+                needs_config: name.is_some(),
                 name: name.map(Into::into),
             },
             role: Arc::new(StaticCredentialProvider::new(role)),
@@ -55,7 +56,10 @@ fn a_profile_is_used_only_if_a_variable_names_it_and_none_has_credentials() {
     let named = of(&["PROFILE"]).unwrap();
     assert!(named.name() == "x" && named.config.ends_with(".aws/config"));
     assert!(named.credentials.as_ref().unwrap().ends_with(".aws/credentials"));
-    assert_eq!(of(&["CONFIG_FILE"]), Some(Profile { credentials: None, config: "x".into(), name: None }));
+    assert_eq!(
+        of(&["CONFIG_FILE"]),
+        Some(Profile { credentials: None, config: "x".into(), needs_config: true, name: None })
+    );
     assert_eq!(of(&["PROFILE", "WEB_IDENTITY_TOKEN_FILE"]), Some(named));
     for names in
         [&["REGION"][..], &["PROFILE", "ACCESS_KEY_ID"], &["PROFILE", "WEB_IDENTITY_TOKEN_FILE", "ROLE_ARN"]]
@@ -146,6 +150,11 @@ async fn a_profile_that_names_no_identity_gets_the_role() {
         "[profile p]\nregion = r\n# role_arn = a\n[profile q]\nrole_arn = a\n[sso-session p]\nsso_region = r";
     assert_eq!(Host::new(Some("p")).write("config", config).key().await, "role");
     assert_eq!(Host::new(None).write("credentials", "").write("config", config).key().await, "role");
+    assert_eq!(Host::new(Some("default")).key().await, "role");
+
+    let unreadable = Host::new(None);
+    fs::create_dir(&unreadable.provider.profile.config).unwrap();
+    assert_eq!(unreadable.write("credentials", "").key().await, "role");
 }
 
 #[tokio::test]
