@@ -46,6 +46,10 @@ impl Rdma {
         let (device, addresses) = match self {
             Rdma::Device(device) => match device.parse::<IpAddr>() {
                 Ok(ip) if !ip.is_unspecified() => {
+                    // A loopback address is never listed, but rdma_cm can bind it.
+                    if !ip.is_loopback() && !inventory.usable().iter().any(|address| address.ip == ip) {
+                        return Err(Unavailable::NoSuchDevice(format!("with the address {ip}")));
+                    }
                     return Ok(Plan { bind: ip, device: None, offered: vec![ip] });
                 }
                 Ok(ip) => {
@@ -197,7 +201,12 @@ impl Endpoint {
     fn follow(&mut self, plan: &Plan<'_>) -> Result<Vec<SocketAddr>, String> {
         let address = match self {
             Endpoint::Shut => return Err("the RW is stopping".into()),
-            Endpoint::Open { address, planned, .. } if *planned == plan.bind => *address,
+            // `::` also serves a plan for IPv4. Replacing it would fail the handshakes that have offered its port.
+            Endpoint::Open { address, planned, .. }
+                if *planned == plan.bind || *planned == Ipv6Addr::UNSPECIFIED =>
+            {
+                *address
+            }
             Endpoint::Open { .. } | Endpoint::Closed(_) => {
                 let listener = Arc::new(listen(plan).map_err(|error| error.to_string())?);
                 let address = listener.address().map_err(|error| error.to_string())?;
@@ -272,6 +281,7 @@ mod tests {
     #[test]
     fn an_address_offers_only_itself_and_a_wildcard_every_device() {
         assert_eq!(plan("10.0.0.1", &["10.0.0.1", "10.0.0.2"]).unwrap(), "10.0.0.1 any [10.0.0.1]");
+        assert!(matches!(plan("10.0.0.1", &["10.0.0.2"]), Err(Unavailable::NoSuchDevice(_))));
         for setting in ["auto", "0.0.0.0"] {
             assert_eq!(plan(setting, &["10.0.0.1"]).unwrap(), "0.0.0.0 any [10.0.0.1, 10.1.0.1]");
         }
