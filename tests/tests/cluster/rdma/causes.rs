@@ -20,7 +20,7 @@ pub(super) struct Cause {
 pub(super) const MTU: Cause = Cause { label: "mtu", remedy: "MTU" };
 pub(super) const UNREACHABLE: Cause = Cause { label: "unreachable", remedy: "UDP 4791" };
 pub(super) const LOCKED_MEMORY: Cause = Cause { label: "locked_memory", remedy: "locked memory" };
-pub(super) const ADDRESS: Cause = Cause { label: "address", remedy: "address" };
+pub(super) const ADDRESS: Cause = Cause { label: "address", remedy: "IP address that the other can reach" };
 
 impl Cause {
     /// Waits until `ro` is on tcp, and its status, its metric, its log and the RW's status show this cause.

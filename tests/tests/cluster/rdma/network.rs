@@ -1,6 +1,7 @@
 //! Faults of the network that `scripts/soft-roce` creates. The nodes' TCP connections use loopback, and are spared.
 
 use std::io::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use headwater_tests::internal::Output;
@@ -19,6 +20,10 @@ pub(super) struct Change {
 
 impl Change {
     fn apply(tool: &'static str, lines: &str, undo: &str) -> Change {
+        assert!(
+            Path::new("/sys/class/net/plug0").exists(),
+            "this test needs the network of scripts/soft-roce"
+        );
         // It exists first, so that a change that fails halfway is undone too.
         let change = Change { tool, undo: undo.into() };
         assert!(batch(tool, lines), "{tool} failed:\n{lines}");
