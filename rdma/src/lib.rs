@@ -82,6 +82,9 @@
 //! the magic, the 16-byte token, and zeros up to 56 bytes. The announcement uses the TCP connection. It is
 //! followed by 16 words: the address and the remote key of each region, in order.
 //!
+//! With fewer than 8 regions, the connecting side sets the last word but one to 1, because it announces them only once
+//! its queue pair is connected. The other side then does not wait for rdma_cm's confirmation, which may be lost.
+//!
 //! A side with fewer than 8 regions can set the last word to 2^32, for direct reads. If both do, the connecting side
 //! sends 32 words: the numbers of further queue pairs, and then zeros. The other side connects one of its own to each,
 //! or to the first few, and responds in the same format. They have the first queue pair's attributes, but allow only
