@@ -84,7 +84,7 @@ fn chaos_with_read_leases_shows_nothing_stale() {
 #[test]
 fn chaos_shows_nothing_stale_across_transport_switches() {
     let only = "transport-switch,interrupted-transport-switch";
-    let report = run_briefly(&["--rounds", "1", "--pace-ms", "10", "--read-lease", "on", "--only", only]);
+    let report = run_briefly(&["--rounds", "1", "--read-lease", "on", "--only", only]);
     assert!(report["transport_switches"].as_u64() > Some(0), "{report:#}");
     assert_eq!(report["faults"]["interrupted-transport-switch"], 1, "{report:#}");
 }
