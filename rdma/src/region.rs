@@ -29,7 +29,8 @@ pub(crate) const SIZE_SEALS: SealFlags = SealFlags::SHRINK.union(SealFlags::GROW
 /// - Its pages are allocated up front, so no later store fails for lack of memory.
 /// - All words are initially 0. The first [`BELL_WORDS`] are the doorbell, and belong to the transport.
 pub struct Region {
-    file: OwnedFd,
+    /// `None` only for a [private](Region::create_private) region.
+    file: Option<OwnedFd>,
     mapping: Mapping,
     /// The first word of the bulk area.
     bulk_from: AtomicUsize,
@@ -109,7 +110,15 @@ impl Region {
         };
         rustix::fs::fcntl_add_seals(&file, SIZE_SEALS).map_err(|e| failed("seal")(e.into()))?;
         let mapping = Mapping::new(file.as_fd(), words, true, true).map_err(failed("map"))?;
-        Ok(Arc::new(Region { file, mapping, bulk_from: AtomicUsize::new(words) }))
+        Ok(Arc::new(Region { file: Some(file), mapping, bulk_from: AtomicUsize::new(words) }))
+    }
+
+    /// A region that is never exported, and therefore keeps no file descriptor.
+    #[cfg(feature = "verbs")]
+    pub(crate) fn create_private(name: &str, words: usize) -> Result<Arc<Region>, RegionError> {
+        let mut region = Region::create(name, words)?;
+        Arc::get_mut(&mut region).expect("the region is new").file = None;
+        Ok(region)
     }
 
     /// The words, including the doorbell. Peers may write them at any time, so load each once and trust only
@@ -151,7 +160,7 @@ impl Region {
 
     /// The backing memfd.
     pub(crate) fn file(&self) -> BorrowedFd<'_> {
-        self.file.as_fd()
+        self.file.as_ref().expect("a private region is not exported").as_fd()
     }
 }
 

@@ -80,7 +80,7 @@ impl Endpoint {
 
 /// Creates a region that is not exported.
 fn private(name: &str, words: usize) -> Result<Arc<Region>, LinkError> {
-    Region::create(name, words).map_err(|error| match error {
+    Region::create_private(name, words).map_err(|error| match error {
         RegionError::Os { source, .. } => LinkError::io(PRIVATE)(source),
         error => LinkError::io(PRIVATE)(io::Error::new(io::ErrorKind::OutOfMemory, error)),
     })
