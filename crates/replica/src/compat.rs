@@ -53,7 +53,6 @@ impl ReplicaState {
 
 /// Periodically probes better transports with a trial link, beside the current link.
 #[deprecated(note = "use an embedded replica, which switches transports by itself")]
-#[doc(hidden)]
 pub struct TransportProber {
     peer: Peer,
     better: Vec<PreferredTransport>,
@@ -87,7 +86,8 @@ impl TransportProber {
     }
 }
 
-impl LogStream<'_> {
+#[allow(clippy::needless_lifetimes, reason = "the released listing names the lifetime")]
+impl<'a> LogStream<'a> {
     #[deprecated(note = "use an embedded replica, which switches transports by itself")]
     #[doc(hidden)]
     pub fn run(&mut self, stop: impl FnMut() -> bool, mut prober: TransportProber) -> LinkEnd {
