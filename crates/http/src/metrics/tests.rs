@@ -155,10 +155,30 @@ fn read_leases_are_exported() {
 }
 
 #[test]
-fn embedded_replicas_are_exported_without_labels() {
-    let text = text(Some(&report(Role::Rw))) + &text(Some(&report(Role::Ro)));
+fn embedded_replicas_are_exported_without_their_names() {
+    let mut rw = report(Role::Rw);
+    rw.embedded
+        .as_mut()
+        .unwrap()
+        .replicas
+        .iter_mut()
+        .for_each(|replica| replica.rdma_fallback = Some("mtu".into()));
+    let text = text(Some(&rw)) + &text(Some(&report(Role::Ro)));
     let samples = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("headwater_embedded_")));
-    assert_eq!(samples, ["replicas 2", "replicas_max 64", "read_lease_holders 1", "lag_bytes 40"]);
+    let (totals, fallbacks) = samples.split_at(4);
+    assert_eq!(totals, ["replicas 2", "replicas_max 64", "read_lease_holders 1", "lag_bytes 40"]);
+    let counts = [
+        ("mtu", 2),
+        ("unreachable", 0),
+        ("locked_memory", 0),
+        ("address", 0),
+        ("link_failed", 0),
+        ("other", 0),
+    ];
+    assert_eq!(
+        fallbacks,
+        counts.map(|(cause, count)| format!("rdma_fallbacks{{cause=\"{cause}\"}} {count}"))
+    );
 }
 
 #[test]

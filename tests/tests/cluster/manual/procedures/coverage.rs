@@ -65,9 +65,12 @@ const DESCRIPTIONS: &[(&str, &[&str])] = &[
     ("troubleshooting.md", &["Troubleshooting", "Requests fail"]),
 ];
 
-/// Procedures that need a container engine, Kubernetes or an RDMA device, so that no test follows them on the
-/// recommended configuration.
-const UNTESTED: &[(&str, &[&str])] = &[("deploy.md", &["Containers", "Kubernetes"]), ("rdma.md", &["Setup"])];
+/// Procedures that need a container engine, Kubernetes, an RDMA device or a release build, so that no test follows them
+/// on the recommended configuration. `rdma::fallback` tests the causes of a fallback and their remedies.
+const UNTESTED: &[(&str, &[&str])] = &[
+    ("deploy.md", &["With Cargo", "Containers", "Kubernetes"]),
+    ("rdma.md", &["Setup", "When RDMA is not used"]),
+];
 
 /// The commands in running text and tables. A program's name alone is none.
 fn inline_commands(section: &Section) -> Vec<String> {
