@@ -269,11 +269,7 @@ impl Driver {
         let (held, _, failed) = upstream.pipeline.close();
         state.set_upstream(None);
         let end = failed.map_or(end, LinkEnd::Apply);
-        // The attach with the standby link closes a superseded one.
-        if !matches!(end, LinkEnd::BetterTransport) {
-            self.switcher.cancel_switch();
-            link.close();
-        }
+        self.switcher.close_link(&**link, &end);
         self.executor.cancel(fetcher);
         *self.doorbell.lock() = None;
         let is_usable =

@@ -12,6 +12,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::region;
 use headwater_protocol::replication::Transport;
+use headwater_rdma::Link;
 use tracing::warn;
 
 use self::schedule::{Ending, Schedule};
@@ -77,10 +78,18 @@ impl Switcher {
         self.ready = None;
     }
 
+    /// Closes a link that has ended, unless the replica switches from it: the [`Switch`] then closes it after the attach.
+    pub fn close_link(&mut self, link: &dyn Link, end: &LinkEnd) {
+        if !matches!(end, LinkEnd::BetterTransport) {
+            self.cancel_switch();
+            link.close();
+        }
+    }
+
     /// Streams the log of `attached` until the link ends, or until a standby link is proven. Calls `report` at the
     /// start, and whenever the status changes.
     ///
-    /// After [`LinkEnd::BetterTransport`], the caller leaves the link open, because the [`Switch`] closes it.
+    /// The link stays open. Call [`Switcher::close_link`] once its records are applied.
     pub fn stream(
         &mut self,
         stream: &mut LogStream<'_>,

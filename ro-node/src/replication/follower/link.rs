@@ -92,11 +92,7 @@ impl Driver {
             status.rdma_fallback = None;
         });
         let ended = EndedLink { end, lasted: began.elapsed(), copy };
-        // The attach with the standby link closes a superseded one.
-        if !ended.is_switch() {
-            self.switcher.cancel_switch();
-            upstream.link.close();
-        }
+        self.switcher.close_link(&*upstream.link, &ended.end);
         Event::Detached(ended)
     }
 
