@@ -1,12 +1,14 @@
 //! Superseded public items. The product does not call them.
+#![allow(deprecated)]
 
 use headwater_archive::Archive;
 use headwater_node::config::Setting;
 use headwater_node::internal::settings::released_settings;
 use headwater_node::{Host, Server};
-use headwater_protocol::formats;
+use headwater_protocol::{CommitMode, formats};
 use headwater_wal::{EpochOptions, LogState};
 
+use crate::internal::{EpochEnd, FinalState, serve_epoch};
 use crate::{Config, Ended, HeldLease, LeaderLease, RwError};
 
 impl Config {
@@ -36,7 +38,37 @@ impl Config {
     ]);
 }
 
-#[deprecated(note = "use `run_epoch`")]
+/// The next epoch of an RW that changes the commit mode.
+#[non_exhaustive]
+pub struct ModeChange {
+    /// Its mode.
+    pub mode: CommitMode,
+    /// Its initial state, so that the pause does not grow with the data. `None` if the log must be recovered.
+    pub state: Option<LogState>,
+}
+
+/// Starts a new epoch from `initial`, and serves as the RW until the process shuts down or the node steps
+/// down. If it stepped down to change the commit mode, it also returns how to start the next epoch.
+#[deprecated(note = "run a node with `headwater_server::run_with`")]
+pub fn run_epoch(
+    host: &Host,
+    server: Server,
+    config: &Config,
+    initial: LogState,
+    options: &EpochOptions,
+    lease: Option<LeaderLease>,
+    archive: Option<Archive>,
+) -> Result<(Ended, Option<ModeChange>), RwError> {
+    Ok(match serve_epoch(host, server, config, initial, options, lease, archive)? {
+        EpochEnd::Stopped => (Ended::Stopped, None),
+        EpochEnd::SteppedDown { next_commit, state } => {
+            let state = state.map(FinalState::into_log_state);
+            (Ended::StoodDown, next_commit.map(|mode| ModeChange { mode, state }))
+        }
+    })
+}
+
+#[deprecated(note = "run a node with `headwater_server::run_with`")]
 #[doc(hidden)]
 pub fn run(
     host: &Host,
@@ -47,13 +79,13 @@ pub fn run(
     lease: Option<LeaderLease>,
     archive: Option<Archive>,
 ) -> Result<Ended, RwError> {
-    Ok(crate::run_epoch(host, server, config, initial, options, lease, archive)?.0)
+    Ok(run_epoch(host, server, config, initial, options, lease, archive)?.0)
 }
 
-/// Like [`run_epoch`](crate::run_epoch), for an RW that steps down as soon as it loses `mandate`.
+/// Like [`run_epoch`], for an RW that steps down as soon as it loses `mandate`.
 ///
 /// It never starts log format 3: the released ways to recover a `standing` drop the entries' times.
-#[deprecated(note = "use `run_epoch`")]
+#[deprecated(note = "run a node with `headwater_server::run_with`")]
 #[doc(hidden)]
 pub fn reign(
     host: &Host,
@@ -66,7 +98,7 @@ pub fn reign(
 ) -> Result<Ended, RwError> {
     let lease = mandate.map(|held| LeaderLease { held, key: None });
     let config = Config { log_format_max: config.log_format_max.min(formats::COMMITS), ..config.clone() };
-    Ok(crate::run_epoch(host, server, &config, standing, options, lease, archive)?.0)
+    Ok(run_epoch(host, server, &config, standing, options, lease, archive)?.0)
 }
 
 #[deprecated(note = "use `LeaseCheck`")]

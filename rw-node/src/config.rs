@@ -8,6 +8,7 @@ use headwater_node::internal::settings::{
     Settings, declare_settings, duration_or_off, off_or_within, require, show_duration, show_duration_or_off,
     within,
 };
+use headwater_protocol::internal::ElectionMethod;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
 use headwater_protocol::{CommitMode, formats};
@@ -167,6 +168,9 @@ declare_settings! {
         /// Whether `commit` overrides the settings of later RWs.
         #[serde(skip)]
         pub(crate) commit_pinned: bool = false,
+        /// Set on a node that has `election_timeout`.
+        #[serde(skip)]
+        pub(crate) election_method: Option<ElectionMethod> = None,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! [`run_epoch`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
+//! `internal::serve_epoch` runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
 //! a node takes the role, `headwater-node` runs its client sessions, and `headwater-wal` stores its log.
 //!
 //! | Module | Job |
@@ -63,7 +63,10 @@ mod lease;
 mod retention;
 mod storage;
 mod service;
+mod final_state;
 mod compat;
+#[doc(hidden)]
+pub mod internal;
 
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -73,12 +76,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
+use headwater_failover::internal::grant_permit;
 use headwater_node::config::Switch;
 use headwater_node::internal::{configured_addresses, host_settings};
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Member, Members as List, Welcome};
-use headwater_protocol::{CommitMode, Lsn};
+use headwater_protocol::{CommitMode, LastRecord, Lsn};
 use headwater_rdma::Region;
 use headwater_rdma::shm::boot_id;
 use headwater_rdma::verbs::Request;
@@ -93,9 +98,11 @@ use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
 #[allow(deprecated)]
-pub use crate::compat::{Holds, Mandate, ReignError, reign, run};
+pub use crate::compat::{Holds, Mandate, ModeChange, ReignError, reign, run, run_epoch};
 pub use crate::config::Config;
 use crate::config::WhenShort;
+use crate::final_state::FinalState;
+use crate::internal::EpochEnd;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::membership::members::Members;
@@ -105,7 +112,6 @@ use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::service::Rw;
-pub use crate::service::commit_mode::ModeChange;
 use crate::storage::RwLog;
 use crate::write::commit::{CommitSettings, Committer};
 use crate::write::condition::position_word;
@@ -151,9 +157,8 @@ pub enum Ended {
     StoodDown,
 }
 
-/// Starts a new epoch from `initial`, and serves as the RW until the process shuts down or the node steps
-/// down. If it stepped down to change the commit mode, it also returns how to start the next epoch.
-pub fn run_epoch(
+/// See [`internal::serve_epoch`].
+fn serve_epoch(
     host: &Host,
     server: Server,
     config: &Config,
@@ -161,7 +166,7 @@ pub fn run_epoch(
     options: &EpochOptions,
     lease: Option<LeaderLease>,
     archive: Option<Archive>,
-) -> Result<(Ended, Option<ModeChange>), RwError> {
+) -> Result<EpochEnd, RwError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
     let (dir, log) = (initial.dir.clone(), initial.log.clone());
     let timekeeper = retention::timekeeper::Timekeeper::open(&initial);
@@ -183,7 +188,7 @@ pub fn run_epoch(
     {
         // Otherwise a setting would make every later epoch fail in the same way.
         dir.pin_commit()?;
-        return Ok((Ended::StoodDown, None));
+        return Ok(EpochEnd::SteppedDown { next_commit: None, state: None });
     }
     let members = open_members(host, config, &wal, &committer)?;
     let storage = Storage::of(&log);
@@ -269,7 +274,7 @@ pub fn run_epoch(
     retention.abort();
     storage_threads.stop_checkpoints();
     tasks.abort();
-    let (drained, acknowledged) = drain_and_close_wal(host, &wal, &committer);
+    let Closed { drained, acknowledged, last } = drain_and_close_wal(host, &wal, &committer);
     // The timer must outlive the drain, which may wait for a read lease to expire.
     read_lease_timer.abort();
     flusher.stop();
@@ -295,8 +300,11 @@ pub fn run_epoch(
     if let Some(archiving) = archiving {
         archiving.abort();
     }
-    let change = next_commit.map(|mode| ModeChange::new(mode, &committer, drained.then_some(acknowledged)));
-    Ok(if host.stop.is_stopped() { (Ended::Stopped, None) } else { (Ended::StoodDown, change) })
+    if host.stop.is_stopped() {
+        return Ok(EpochEnd::Stopped);
+    }
+    let state = drained.then(|| FinalState::after(last, &committer)).flatten();
+    Ok(EpochEnd::SteppedDown { next_commit, state })
 }
 
 /// Opens the WAL in a new epoch, with its ring buffer in shared memory.
@@ -333,6 +341,7 @@ fn new_committer(
     let settings = CommitSettings {
         default: config.commit,
         refuse_when_short: config.commit_when_short == WhenShort::Refuse,
+        permits_elections: config.election_method.is_some(),
         read_lease_us: config.read_lease_duration.as_micros() as u64,
     };
     Committer::new(writer.clone(), table, log.clone(), replicas, wal.clone(), settings)
@@ -354,9 +363,14 @@ fn open_members(
     let mut members =
         Members::open(dir.clone(), own, wal.history(), replicas, gate, needed.into(), is_same_mode)?;
     members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
-    members
-        .annotate(|annotations| annotations.commit_pinned |= config.commit_pinned)
-        .map_err(OpenError::from)?;
+    let permit = grant_permit(config.election_method, wal.epoch(), config.commit);
+    let annotate = |annotations: &mut Annotations| {
+        annotations.commit_pinned |= config.commit_pinned;
+        // An earlier permit stays, because members may still act on it. One of this epoch is from a rolled-back log.
+        let earlier = annotations.election_permit.filter(|earlier| earlier.epoch < wal.epoch());
+        annotations.election_permit = permit.or(earlier);
+    };
+    members.annotate(annotate).map_err(OpenError::from)?;
     // Persist the mode last. Otherwise a crash in between would hide a mode change from the next start.
     dir.set_commit(config.commit).map_err(OpenError::from)?;
     Ok(Arc::new(members))
@@ -484,15 +498,25 @@ impl BackgroundTasks {
     }
 }
 
-/// Waits for pending writes and appends the close record if all of them commit. Returns whether they did, and the
-/// end of the committed ones.
-fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> (bool, Lsn) {
+/// How the writes of an epoch have ended.
+struct Closed {
+    /// Whether all of them have committed.
+    drained: bool,
+    /// The end of the committed ones.
+    acknowledged: Lsn,
+    /// The last applied record before the close record.
+    last: LastRecord,
+}
+
+/// Waits for pending writes and appends the close record if all of them commit.
+fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> Closed {
     // A SQL session may still be preparing a write.
     committer.writer.refuse();
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
     let drained = host.control().block_on(committer.drain());
     let acknowledged = committer.visible().get();
+    let last = committer.last();
     if drained {
         match committer.writer.close() {
             Ok(end) => info!(%end, "close record written"),
@@ -502,7 +526,7 @@ fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> (bool, 
         let (visible, end) = (wal.published(), wal.appended());
         warn!(%visible, %end, "close record skipped: uncommitted writes still wait for ROs");
     }
-    (drained, acknowledged)
+    Closed { drained, acknowledged, last }
 }
 
 /// Stops the shippers. After a complete drain, the ROs first get a grace period to apply the rest of the log.

@@ -213,10 +213,16 @@ impl Rw {
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());
         report.memory = self.committer.writer.memory_status();
-        let health = report.health.insert(self.health.observe(&self.counters));
+        let mut health = self.health.observe(&self.counters);
         health.quorum_lease_expired = self.committer.quorum_lease.is_expired();
         health.clock_jump = self.wal.clock_jump();
-        self.wal.dir().health().report(health);
+        self.wal.dir().health().report(&mut health);
+        // A host may run a member of etcd as well. An RW that has lost both etcd and a member steps down.
+        if let Some((tolerance, etcd)) = report.tolerance.as_mut().zip(health.etcd_members.as_ref()) {
+            tolerance.writes = tolerance.writes.min(etcd.tolerance());
+            tolerance.failover = tolerance.failover.min(etcd.tolerance());
+        }
+        report.health = Some(health);
         match report.to_json() {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),

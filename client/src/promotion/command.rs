@@ -88,8 +88,10 @@ impl<P: ControlPlane> Command<'_, P> {
                 Contention::CandidateUnknown => CANDIDATE_GRACE,
                 _ => Duration::ZERO,
             };
-            if began.elapsed() >= grace || matches!(self.context.request.mode, Mode::Forced | Mode::Election)
-            {
+            // An election has already waited for its rivals.
+            let skips_grace =
+                matches!(self.context.request.mode, Mode::Forced | Mode::Election | Mode::QuorumElection);
+            if began.elapsed() >= grace || skips_grace {
                 return Ok(survey);
             }
             sleep(PAUSE).await;
@@ -98,10 +100,13 @@ impl<P: ControlPlane> Command<'_, P> {
 
     /// For how long from its start the command retries after `failure`; `None` if it ends now.
     fn retry_period(&self, failure: &Failure, timed_out: bool) -> Option<Duration> {
+        let mode = self.context.request.mode;
         match failure {
             Failure::Refused(Refusal::Restarted(_)) => Some(RESTARTED_RETRY),
             // A node that promotes itself schedules its own retries.
-            _ if matches!(self.context.request.mode, Mode::Election | Mode::Recovery | Mode::Resume) => None,
+            _ if matches!(mode, Mode::Election | Mode::QuorumElection | Mode::Recovery | Mode::Resume) => {
+                None
+            }
             Failure::Final(_)
             | Failure::Refused(Refusal::Lost(_) | Refusal::Ambiguous(..) | Refusal::Forked(..)) => None,
             _ if self.context.disrupted.is_some() => Some(DISRUPTED_RETRY),

@@ -21,7 +21,8 @@ pub struct Promoted {
     /// A quorum promised and no rule was waived, so no write in the default commit mode is lost, unless it was only in the
     /// memory of an RO that has restarted. [`PromotionReport::may_have_lost_writes`] accounts for that too.
     pub fenced: bool,
-    /// Milliseconds from the step-down, or from the start of the command, until the new RW served.
+    /// Milliseconds from the step-down, or from the start of the command, until the new RW served. If the promotion is
+    /// `whole`, they last until that RW committed, and so are the pause that writers saw.
     pub without_rw_ms: u64,
 }
 

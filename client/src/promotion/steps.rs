@@ -95,6 +95,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     async fn step_down(&mut self) -> Result<(), Failure> {
         let Some(rw) = self.attempt.rw_to_step_down().cloned() else { return Ok(()) };
         let order = Order::StandDown(self.attempt.pledge());
+        let sent = Instant::now();
         let response = self.context.plane.command(&rw.address, &order, STEP_DOWN_TIMEOUT).await;
         if !response.as_ref().is_err_and(had_no_effect) {
             self.context.disrupted = Some(rw.id);
@@ -108,7 +109,8 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         };
         info!(rw = rw.name, end = %end.lsn, "the RW stepped down");
         self.attempt.stepped_down(end);
-        self.context.without_rw_since = Instant::now();
+        // The RW has rejected writes since it received the command.
+        self.context.without_rw_since = sent;
         let is_over =
             |node: &NodeView| node.role == NodeRole::Ro && (node.id == rw.id || node.received >= end.lsn);
         let mut polls = vec![Box::pin(self.poll(&rw.address, HANDOVER_TIMEOUT, is_over))];
@@ -230,11 +232,29 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         };
         if !self.context.request.on_behalf {
             self.await_rw(rw).await?;
-            promoted.without_rw_ms = self.context.without_rw_since.elapsed().as_millis() as u64;
+            let serving_since = Instant::now();
             let others = self.promises.iter().map(|promise| &promise.node).filter(|ro| *ro != rw).collect();
-            self.broadcast(others, &Order::Follow { rw: rw.advertised.clone() }).await;
+            let follow = Order::Follow { rw: rw.advertised.clone() };
+            let ((), committing_since) =
+                tokio::join!(self.broadcast(others, &follow), self.await_commit(choice));
+            let pause = committing_since.unwrap_or(serving_since) - self.context.without_rw_since;
+            promoted.without_rw_ms = pause.as_millis() as u64;
         }
         Ok(promoted)
+    }
+
+    /// Waits until the new RW has committed, which may take the previous one as an RO. Returns when writes resumed, or when
+    /// the wait ended. `None` unless this command has interrupted an RW.
+    async fn await_commit(&self, choice: &Choice) -> Option<Instant> {
+        self.context.disrupted.filter(|_| choice.lossless)?;
+        let (rw, epoch) = (&choice.candidate.node, self.attempt.pledge().epoch);
+        let has_committed = |node: &NodeView| {
+            node.log.as_ref().is_none_or(|log| log.committed.is_some_and(|at| at.epoch >= epoch))
+        };
+        if self.poll(&rw.address, HANDOVER_TIMEOUT, has_committed).await.is_none() {
+            warn!(rw = rw.name, "the new RW cannot commit yet; check `headwater status`");
+        }
+        Some(Instant::now())
     }
 
     async fn await_rw(&self, rw: &NodeView) -> Result<(), Failure> {

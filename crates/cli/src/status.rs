@@ -212,7 +212,14 @@ impl Report {
 /// `None` unless the node is an RW with other members.
 fn tolerance(rw: &NodeReport) -> Option<String> {
     let Tolerance { writes, failover, .. } = rw.tolerance.as_ref().filter(|_| rw.members.nodes.len() > 1)?;
-    Some(format!("further failures tolerated: {writes} for writes, {failover} for a failover"))
+    let mut line = format!("further failures tolerated: {writes} for writes, {failover} for a failover");
+    if rw.commit == Some(CommitMode::Local) {
+        line += "; with `local`, losing the RW can lose writes";
+    }
+    if let Some(etcd) = rw.health.as_ref().and_then(|health| health.etcd_members.as_ref()) {
+        line += &format!("; etcd members up: {} of {}", etcd.total.saturating_sub(etcd.down), etcd.total);
+    }
+    Some(line)
 }
 
 /// The share of the memory quota that is in use.

@@ -18,12 +18,14 @@ use crate::{Boottime, Error, Failure};
 
 /// Caps the wait for one endpoint, so that a long TTL does not delay trying the next.
 const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The pause before a member that has no leader is asked again.
+const ELECTION_POLL: Duration = Duration::from_millis(100);
 /// The first wait after a failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// Uses one endpoint until it fails or is slow, then the others as well.
 pub(crate) struct Etcd {
-    endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<Endpoint>,
     current: AtomicUsize,
     disruptions: AtomicUsize,
     ttl: Duration,
@@ -112,13 +114,22 @@ impl Etcd {
             (Instant::now(), self.current.load(Ordering::Relaxed), self.endpoints.len());
         let hedge_delay = (self.ttl / 10).min(HEDGE_DELAY_MAX);
         let (mut pending, mut failures, request) = (FuturesUnordered::new(), Vec::new(), &request);
+        let send = |at: usize, delay: Option<Duration>| async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            (at, self.endpoints[at].call(request).await)
+        };
         let mut sent = 0;
         loop {
             if sent < count {
                 let at = (first + sent) % count;
-                // Later requests start here, and do not wait for the endpoint that was slow or failed.
-                self.select(at);
-                pending.push(async move { (at, self.endpoints[at].call(request).await) });
+                // Later requests start here, and do not wait for the endpoint that was slow or failed. But one that has
+                // responded meanwhile is the better choice.
+                if self.health.lock().responded <= Some(began) {
+                    self.select(at);
+                }
+                pending.push(send(at, None));
                 sent += 1;
             }
             let (at, result) = tokio::select! {
@@ -145,7 +156,14 @@ impl Etcd {
                     self.health.lock().failure = Some((error.to_string(), Instant::now() + self.ttl));
                     return Err(error);
                 }
-                Err(source) => failures.push((at, source)),
+                Err(source) => {
+                    // If etcd has lost its leader, the survivors recover long before the request to that leader times out.
+                    if source.cause() == Cause::Election {
+                        pending.push(send(at, Some(ELECTION_POLL)));
+                    }
+                    failures.retain(|(failed, _)| *failed != at);
+                    failures.push((at, source));
+                }
             }
             if failures.len() == count {
                 return Err(self.unavailable(failures, began));

@@ -9,7 +9,7 @@ use tracing::info;
 use crate::clock::Validity;
 use crate::etcd::Task;
 use crate::keep_alive::{Claim, Command, KeepAlive};
-use crate::preemption::LOST_LEASE;
+use crate::preemption::{Fencing, LOST_LEASE};
 use crate::record::from_kv;
 use crate::scope::Snapshot;
 use crate::{Boottime, Coordinator, Error, Holder, Holding, NotAcquired, Previous};
@@ -51,6 +51,17 @@ impl Coordinator {
     }
 
     async fn take(&self, candidate: Holder, preempt: Option<&Holding>) -> Result<Leadership, NotAcquired> {
+        let (acquired, fencing) = self.take_unfenced(candidate, preempt).await?;
+        fencing.wait(self, &acquired).await;
+        Ok(acquired)
+    }
+
+    /// Takes `rw`, and returns while a preempted holder may still serve.
+    pub(crate) async fn take_unfenced(
+        &self,
+        candidate: Holder,
+        preempt: Option<&Holding>,
+    ) -> Result<(Leadership, Fencing), NotAcquired> {
         let preempted = preempt.map(|holding| holding.lease);
         loop {
             let snapshot = self.snapshot().await?;
@@ -78,8 +89,7 @@ impl Coordinator {
                 let (Holder { name, address, .. }, key) = (&candidate, &claim.keys.rw);
                 info!(target: LOG_TARGET, name, address, key, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
                 let acquired = self.start_keep_alive(claim, previous, predecessor, sent);
-                self.await_fencing(&preempted_leases, lease, &acquired).await;
-                return Ok(acquired);
+                return Ok((acquired, Fencing { preempted: preempted_leases, own: lease }));
             }
         }
     }

@@ -20,7 +20,8 @@
 //!   last renewal.
 //! - The holder counts the same TTL from before it *sent* the renewal, less a margin for clock drift, on a
 //!   clock that advances during suspend. It therefore stops first, even if it receives no response.
-//! - A node that [replaces](Coordinator::replace) a holder waits until that holder has stopped.
+//! - A node that [replaces](Coordinator::replace) a holder waits until that holder has stopped, or until a promotion quorum
+//!   has fenced it.
 //! - An etcd that has lost its data grants `rw` at once. The missing `reign` key reveals this
 //!   ([`Previous::None`]), and the new holder waits a full TTL before it acts. Meanwhile the previous holder
 //!   either restores `rw` in time, or finds it taken and stops.
@@ -49,6 +50,7 @@
 //! elections and a new floor make a few each. Without a promotion quorum, each RO slows to two revisions per 30 s.
 
 mod access;
+mod census;
 mod clock;
 mod compat;
 mod endpoint;
@@ -81,6 +83,13 @@ use parking_lot::Mutex;
 
 #[allow(deprecated)]
 pub use crate::compat::Reign;
+
+/// Shared between this workspace's crates, without any promise of stability.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::census::count_etcd_members;
+    pub use crate::preemption::{Fencing, awaits_only_holder, replace_unfenced};
+}
 
 /// The default TTL. etcd renews no lease while it elects its own leader, which by default takes up to 2 s per
 /// round, and 3.4 regularly needs two rounds. The holder survives an outage of four fifths of the TTL.

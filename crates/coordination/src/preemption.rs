@@ -8,7 +8,7 @@ use etcd_client::{Client, KeyValue};
 use tokio::time::{sleep, timeout};
 
 use crate::record::{Tagged, from_kv};
-use crate::{Boottime, Coordinator, Error, Holder, Leadership};
+use crate::{Boottime, Coordinator, Error, Holder, Leadership, NotAcquired};
 
 /// A placeholder for an unknown lease that etcd may have lost with its data. Waiting for it takes a full TTL.
 pub(crate) const LOST_LEASE: i64 = 0;
@@ -41,6 +41,35 @@ impl Holding {
         self.unfenced.retain(|&lease| lease != self.lease);
         self
     }
+}
+
+/// The leases under which a node may still serve, after the key was taken with the lease `own`.
+#[must_use]
+pub struct Fencing {
+    pub(crate) preempted: Vec<i64>,
+    pub(crate) own: i64,
+}
+
+impl Fencing {
+    /// Returns when no node can serve under those leases, or when `acquired` has ended.
+    pub async fn wait(self, coordinator: &Coordinator, acquired: &Leadership) {
+        coordinator.await_fencing(&self.preempted, self.own, acquired).await;
+    }
+}
+
+/// Like [`Coordinator::replace`], but returns at once. The caller must not act on the lease or release it until the
+/// [`Fencing`] is complete, or it has fenced the holder by other means.
+pub async fn replace_unfenced(
+    coordinator: &Coordinator,
+    holding: &Holding,
+    candidate: Holder,
+) -> Result<(Leadership, Fencing), NotAcquired> {
+    coordinator.take_unfenced(candidate, Some(holding)).await
+}
+
+/// Whether preempting `holding` waits for its holder, and for no earlier one.
+pub fn awaits_only_holder(holding: &Holding) -> bool {
+    holding.unfenced == [holding.lease]
 }
 
 impl Coordinator {

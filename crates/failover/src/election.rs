@@ -1,9 +1,13 @@
-//! When a node competes for the etcd leader key, and what holding it allows.
+//! When a node starts a promotion by itself, and what holding the etcd leader key allows.
 //!
-//! The key only selects the node that attempts a promotion. The promotion still checks the quorum and the
+//! The key, or without etcd the rank, only selects the node that attempts a promotion. The promotion still checks the quorum and the
 //! candidate, so a stale position in etcd costs time but no write. Times are durations since any fixed instant.
 
+pub(crate) mod abandoned;
+pub(crate) mod comeback;
+pub(crate) mod permit;
 pub(crate) mod preemption;
+pub(crate) mod voters;
 mod handover;
 mod stall;
 

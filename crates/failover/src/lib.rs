@@ -1,6 +1,6 @@
 //! Every failover decision, as pure functions: no I/O, no clocks and no randomness.
 //!
-//! Nodes, the client and the etcd election collect [`NodeView`]s, ask this crate, and execute the result.
+//! Nodes, the client and the election loop collect [`NodeView`]s, ask this crate, and execute the result.
 //! `docs/internals/failover.md` describes the protocol and numbers its rules.
 //!
 //! | Module | Decides | Rules |
@@ -12,7 +12,7 @@
 //! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
 //! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
-//! | [`election`] | When a node competes for the etcd leader key, or gives it up. | F13 to F16 |
+//! | [`election`] | When a node starts a promotion by itself, or gives up its role. | F13 to F16, F25 to F27 |
 //! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
 //! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
 //! | `absence` | Which detached members an RW records as absent. | F17 |
@@ -47,6 +47,10 @@ pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
     pub use crate::drill::{DrillDetector, EtcdAccess};
-    pub use crate::election::preemption::finds_holder_serving;
+    pub use crate::election::abandoned::AbandonedPromises;
+    pub use crate::election::comeback::Comeback;
+    pub use crate::election::permit::{grant_permit, permitted_method, voters_may_elect};
+    pub use crate::election::preemption::{Elections, finds_holder_serving, with_elections};
+    pub use crate::election::voters::{Incumbent, VoterView, positions_of, stall_timeout};
     pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
 }

@@ -50,6 +50,15 @@ pub enum Mode {
     /// The last RW cannot resume, because it doubts the end of its log (F17) or has `voter` off (F20). The most
     /// up-to-date node is promoted. A tie goes to a voter, and among voters to the last RW.
     Resume,
+    /// Voters replace an RW that only their promises fence. That RW must have permitted it (F25).
+    QuorumElection,
+}
+
+impl Mode {
+    /// Whether the previous RW is taken to have failed, even if it responds.
+    fn is_election(self) -> bool {
+        matches!(self, Mode::Election | Mode::QuorumElection)
+    }
 }
 
 /// What to promote.
@@ -64,8 +73,8 @@ pub struct Request {
     pub after: Epoch,
     /// F15. The addresses of nodes that cannot serve. The target may be behind them, if the others are a quorum.
     pub unfit: Vec<String>,
-    /// The caller holds the etcd leader key on behalf of the target, which needs that key to serve. So the command
-    /// ends once it has sent the promotion.
+    /// The command ends once it has sent the promotion. The caller may hold the etcd leader key on behalf of the target,
+    /// which needs that key to serve.
     pub on_behalf: bool,
     /// F22. The floor that etcd has recorded. With one, no term after that of [`Request::after`] has started.
     pub floor: Option<ElectionFloor>,

@@ -32,7 +32,8 @@ impl Quorum {
         let counted = present.iter().filter(|member| member.counts).count();
         let mut tolerance = Tolerance::default();
         tolerance.writes = counted.saturating_sub(self.commit_size());
-        if self.missing_confirmations(is_present) == 0 {
+        // With `local`, the loss of the RW alone can lose writes.
+        if self.replicas() != Some(0) && self.missing_confirmations(is_present) == 0 {
             tolerance.failover = present.len().saturating_sub(self.size().max(1));
         }
         tolerance.absent = absent.into_iter().map(|member| member.address.clone()).collect();

@@ -260,3 +260,11 @@ pub type Place = crate::ConnectionPermit;
 #[deprecated(note = "use `ConnectionPermits`")]
 #[doc(hidden)]
 pub type Places = crate::ConnectionPermits;
+
+impl Current {
+    /// Makes later roles report the result of `probe` as their etcd error.
+    #[deprecated(note = "the node programs report their etcd errors by themselves")]
+    pub fn set_etcd_probe(&self, probe: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        crate::internal::set_failover_probe(self, move |health| health.etcd_error = probe());
+    }
+}

@@ -12,7 +12,7 @@ use crate::counters::TOO_MANY_CONNECTIONS;
 use crate::host::certificates::Certificates;
 use crate::logging::stderr::last_drop;
 use crate::memory::Resident;
-use crate::request::current::EtcdProbe;
+use crate::request::current::FailoverProbe;
 use crate::{Counters, Host};
 
 /// Observes the process on demand; it runs no background task.
@@ -21,7 +21,7 @@ pub struct HealthProbe {
     /// The advertised address and the trusted authorities, if nodes verify each other's certificates.
     peer_tls: Option<(String, Identity)>,
     certificates: Certificates,
-    etcd: Option<EtcdProbe>,
+    failover: Option<FailoverProbe>,
     election: Arc<RwLock<ElectionStatus>>,
     has_archive: bool,
 }
@@ -36,7 +36,7 @@ impl HealthProbe {
             guard: host.guard.clone(),
             peer_tls,
             certificates,
-            etcd: host.current.etcd_probe(),
+            failover: host.current.failover_probe.read().clone(),
             election: host.current.election.clone(),
             has_archive: host.common.archive().is_some(),
         }
@@ -50,7 +50,9 @@ impl HealthProbe {
         health.memory_bytes = Resident::read().map(|resident| resident.total);
         health.wall_ms = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         health.has_archive = Some(self.has_archive);
-        health.etcd_error = self.etcd.as_ref().and_then(|probe| probe());
+        if let Some(probe) = &self.failover {
+            probe(&mut health);
+        }
         health.election.clone_from(&self.election.read());
         health.reload_errors = texts(self.guard.reload_errors());
         if let Some((address, identity)) = &self.peer_tls {

@@ -1,7 +1,11 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+use std::sync::Arc;
+
+use headwater_protocol::status::HealthStatus;
+
 use crate::config::Common;
-use crate::{Endpoints, Host, Server, ServerError};
+use crate::{Current, Endpoints, Host, Server, ServerError};
 use settings::HostSettings;
 
 /// What a crate needs to declare settings and to load them.
@@ -34,4 +38,9 @@ pub fn configured_addresses(host: &Host) -> &[String] {
 /// Sets [`configured_addresses`].
 pub fn set_configured_addresses(host: &mut Host, addresses: Vec<String>) {
     host.configured_addresses = addresses;
+}
+
+/// Makes later roles pass their health through `probe`, which adds what the node knows about etcd and elections.
+pub fn set_failover_probe(current: &Current, probe: impl Fn(&mut HealthStatus) + Send + Sync + 'static) {
+    *current.failover_probe.write() = Some(Arc::new(probe));
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::internal::ElectionPermit;
 use crate::{Epoch, Lsn};
 
 /// Keeps a node's state within one block.
@@ -18,6 +19,10 @@ pub struct Annotations {
     pub losses: Vec<WriteLoss>,
     /// The latest epoch whose loss an operator has acknowledged.
     pub acknowledged: Epoch,
+    /// The permit of the latest RW that gave one (F25).
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_permit: Option<ElectionPermit>,
 }
 
 /// A promotion that lost acknowledged writes, or may have.
@@ -55,6 +60,8 @@ impl Annotations {
     /// Adds what `other` knows.
     pub fn merge(&mut self, other: &Annotations) {
         self.commit_pinned |= other.commit_pinned;
+        let permits = self.election_permit.into_iter().chain(other.election_permit);
+        self.election_permit = permits.max_by_key(|permit| permit.epoch);
         if other.acknowledged > self.acknowledged {
             self.acknowledge(other.acknowledged);
         }

@@ -1,5 +1,6 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+mod election;
 mod fallback;
 mod standby;
 
@@ -8,6 +9,7 @@ use std::num::NonZeroU32;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::election::{ElectionMethod, ElectionPermit, EtcdMembers};
 pub use self::fallback::{RdmaFallback, verbs_reason, with_verbs_reason};
 pub use self::standby::{Fabric, PROOF_REGION, RDMA_FALLBACK, STANDBY_MAX, WithStandby};
 use crate::{Epoch, EpochStart, Lsn};

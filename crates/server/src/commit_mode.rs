@@ -1,11 +1,11 @@
 //! Finds the default commit mode with which this node starts an epoch (F21).
 
 use headwater_failover::commit_mode::{EpochMode, implied_setting};
-use headwater_failover::internal::addresses_to_ask;
+use headwater_failover::internal::{addresses_to_ask, voters_may_elect};
 use headwater_node::Host;
 use headwater_node::internal::configured_addresses;
-use headwater_protocol::CommitMode;
 use headwater_protocol::replication::Member;
+use headwater_protocol::{CommitMode, Epoch};
 use headwater_wal::internal::restored_mode;
 use headwater_wal::{DataDir, LogState, OpenError};
 use tracing::warn;
@@ -17,11 +17,15 @@ use crate::peers::Peers;
 pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
     let list = dir.members_with_formats()?;
     let restored = restored_mode(dir)?;
-    Ok(EpochMode::of(
-        dir.quorum_commit()?.or(restored.map(|restored| restored.mode)),
+    let stored = dir.quorum_commit()?.or(restored.map(|restored| restored.mode));
+    let own = EpochMode::of(
+        stored,
         list.annotations.commit_pinned || restored.is_some_and(|restored| restored.pinned),
         config.ro.commit_setting.or(implied_setting(&list)),
-    ))
+    );
+    // F25. Only a running RW can know that its voters have stopped electing, so this change takes the command.
+    let is_unsafe = own.mode == CommitMode::Local && voters_may_elect(&list.annotations, Epoch::NONE);
+    Ok(stored.filter(|stored| is_unsafe && *stored != own.mode).map_or(own, EpochMode::pinned))
 }
 
 /// The mode of the epoch that continues `log`. A promoted node asks the members before it weakens the cluster's.

@@ -7,12 +7,17 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use headwater_failover::internal::Elections;
 use headwater_http::ApiOptions;
 use headwater_node::config::{Common, ConfigError, Switch};
 use headwater_node::internal::settings::{
-    BUSY_POLL_MAX, Declaration, HostSettings, Settings, declare_settings, load_declared, show_duration,
+    BUSY_POLL_MAX, Declaration, HostSettings, Settings, declare_settings, duration_or_off, load_declared,
+    off_or_within, show_duration, show_duration_or_off,
 };
 use headwater_node::memory::Quota;
+use headwater_protocol::CommitMode;
+use headwater_protocol::internal::ElectionMethod;
+use headwater_rw_node::internal::set_election_method;
 use headwater_settings::{Given, de, list, switch};
 
 use crate::Program;
@@ -117,12 +122,27 @@ declare_settings! {
                    RO copies no archived history file. 0 keeps none on the disk. off downloads the \
                    offloaded files again. A size needs archive and a data directory.",
         },
+        election_timeout: Option<Duration> {
+            default: None,
+            parse: "duration_or_off",
+            show: "show_duration_or_off",
+            check: |timeout| {
+                off_or_within(*timeout, Duration::from_millis(100)..=Duration::from_secs(300), "100ms to 5m")
+            },
+            section: (Failover, 35),
+            placeholder: "TIME|off",
+            help: "How long the voters wait for a silent RW before they replace it; 1s is recommended\n\n\
+                   Set it on every voter. Without `etcd`, it enables automatic failover. With `etcd`, a \
+                   failover no longer waits for `etcd_ttl`. Both need a commit mode that waits for an RO.\n\n\
+                   From 100ms to 5m. Keep it at least twice `lease`, because the wait for a silent RW never \
+                   ends before that lease has expired.",
+        },
         pub(crate) etcd: String {
             default: String::new(),
             parse: "de::list",
             section: (Failover, 40),
             placeholder: "HOST[:PORT],...",
-            help: "etcd endpoints; enables automatic failover\n\n\
+            help: "etcd endpoints; enables automatic failover in every commit mode\n\n\
                    Each is HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT. A URL without a port \
                    means port 80 or 443. A single HOST without a port, TLS or credentials is also tried on \
                    port 80.\n\n\
@@ -137,8 +157,8 @@ declare_settings! {
             section: (Failover, 50),
             placeholder: "TIME",
             help: "TTL of the etcd leader lease, the same on all nodes\n\n\
-                   A lost RW is replaced after this time. If the commit mode waits for an RO, an RW whose \
-                   process has ended is replaced immediately.\n\n\
+                   A lost RW is replaced after this time, unless `election_timeout` applies. If the commit \
+                   mode waits for an RO, an RW whose process has ended is replaced immediately.\n\n\
                    From 1s to 5m. Keep it at least five times etcd's election timeout.",
         },
         pub(crate) etcd_tls_ca: Option<PathBuf> {
@@ -225,6 +245,8 @@ impl Config {
         let command = clap::Command::new(program.name()).about(about);
         let (mut config, given) = load_declared(command, args, variables, &declarations(), &defaults)?;
         config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
+        let method = config.elections().map(|elections| elections.method);
+        set_election_method(&mut config.rw, method);
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }
@@ -242,6 +264,13 @@ impl Config {
         let spaces_separate = !self.etcd.contains('@');
         let endpoints = self.etcd.split(move |c: char| c == ',' || spaces_separate && c.is_whitespace());
         endpoints.map(str::trim).filter(|endpoint| !endpoint.is_empty())
+    }
+
+    /// `None` without `election_timeout`.
+    pub(crate) fn elections(&self) -> Option<Elections> {
+        let has_etcd = self.etcd_endpoints().next().is_some();
+        let method = if has_etcd { ElectionMethod::Etcd } else { ElectionMethod::Voters };
+        self.election_timeout.map(|timeout| Elections { timeout, method })
     }
 
     /// `None` if the HTTP API is off.
@@ -267,6 +296,12 @@ impl Config {
         if has_etcd && !cfg!(feature = "etcd") {
             return Err(ConfigError(
                 "etcd: this program was built without the feature `etcd`; install it with the default features"
+                    .into(),
+            ));
+        }
+        if self.election_timeout.is_some() && !has_etcd && self.ro.commit_setting == Some(CommitMode::Local) {
+            return Err(ConfigError(
+                "election_timeout: needs `etcd`, or a commit mode that waits for an RO, such as `flushed 1`"
                     .into(),
             ));
         }

@@ -1,43 +1,44 @@
-//! Automatic failover: executes the decisions of [`headwater_failover::election`] against etcd.
+//! This node's use of etcd: the leader key, which chooses and fences the RW.
 
+mod arbiter;
 mod drill;
-mod handover;
-mod holder;
 mod leader_key;
 mod membership;
-mod standby;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 pub(crate) use headwater_coordination::Affiliation;
-use headwater_coordination::{Coordinator, DEFAULT_TTL, Error, Leadership, Member, NotAcquired, Security};
+use headwater_coordination::internal::count_etcd_members;
+use headwater_coordination::{
+    Coordinator, DEFAULT_TTL, Error, Holder, Holding, Leadership, Member, NotAcquired, Security,
+};
 use headwater_failover::NodeRole;
-use headwater_failover::election::{self, Position};
+use headwater_failover::election::{self, Fault, Position};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
-use headwater_protocol::status::{ElectionFloor, ElectionStatus};
+use headwater_protocol::internal::EtcdMembers;
+use headwater_protocol::status::{ElectionFloor, HealthStatus};
 use headwater_rw_node::{HeldLease, LeaderLease};
 use headwater_wal::DataDir;
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 use uuid::Uuid;
 
+use self::arbiter::KeyArbiter;
 use self::drill::DrillGuard;
 use self::leader_key::{Claim, LeaderKey};
 use self::membership::KnownMembers;
-use self::standby::Standby;
 use crate::config::{Config, ETCD_TTL};
+use crate::election::{Failover, RETRY, Standby};
 use crate::last_reason::LastReason;
 use crate::peers::Peers;
 
 const _: () = assert!(ETCD_TTL.as_nanos() == DEFAULT_TTL.as_nanos());
 
-/// The poll interval while this node waits for the leader key, or the key is vacant.
-const RETRY: Duration = Duration::from_millis(250);
-
-/// This node's part in automatic failover, across its roles.
+/// This node's connection to etcd, across its roles.
 pub(crate) struct Coordination {
     coordinator: Coordinator,
     key: Arc<LeaderKey>,
@@ -46,8 +47,9 @@ pub(crate) struct Coordination {
     address: String,
     current: Current,
     peers: Peers,
-    /// The epoch lease.
-    lease: Duration,
+    has_election_timeout: bool,
+    /// On the RW: the latest count of etcd's own members.
+    etcd_members: Mutex<Option<EtcdMembers>>,
     /// The latest epoch that this node has given up because of its disk (F16).
     abandoned: watch::Sender<Epoch>,
 }
@@ -71,9 +73,6 @@ impl Coordination {
         coordinator.set_affiliation(Affiliation::Joining);
         let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
         let drill_guard = Arc::new(DrillGuard::new(coordinator.clone(), host, may_be_in_drill));
-        let probed = coordinator.clone();
-        let probed_guard = drill_guard.clone();
-        host.current.set_etcd_probe(move || probed_guard.refusal().or_else(|| probed.failure()));
         Ok(Some(Arc::new(Coordination {
             key: Arc::new(LeaderKey::new(coordinator.clone(), host, node)),
             coordinator,
@@ -81,7 +80,8 @@ impl Coordination {
             address: host.address.clone(),
             current: host.current.clone(),
             peers: Peers::of(host),
-            lease: config.rw.lease(),
+            has_election_timeout: config.elections().is_some(),
+            etcd_members: Mutex::default(),
             abandoned: watch::Sender::default(),
         })))
     }
@@ -139,21 +139,67 @@ impl Coordination {
         self.resign().await;
     }
 
-    /// Runs during the RO role: follows the leader key's holder, and campaigns when the key is vacant.
-    pub(crate) async fn stand_by(self: Arc<Self>, stop: Stop) {
-        let take_part = async {
-            while !self.drill_guard.allows_etcd().await {
-                tokio::time::sleep(self.coordinator.ttl()).await;
-            }
-            Standby::new(&self).run().await;
-        };
-        tokio::select! {
-            biased;
-            () = stop.stopped() => {}
-            () = take_part => {}
-        }
-        self.current.set_election(ElectionStatus::default());
+    /// Releases the key for good, so that the RW of `epoch` steps down.
+    pub(crate) async fn abandon(&self, epoch: Epoch) {
+        self.abandoned.send_replace(epoch);
+        self.resign().await;
     }
+
+    /// Runs the election loop of an RO: follows the leader key's holder, and campaigns when it has failed.
+    pub(crate) async fn stand_by(&self, failover: &Failover) {
+        while !self.drill_guard.allows_etcd().await {
+            tokio::time::sleep(self.coordinator.ttl()).await;
+        }
+        Standby::new(failover, KeyArbiter::new(self).await).run().await;
+    }
+
+    /// The positions that the live nodes have published; `None` if etcd is unavailable.
+    pub(crate) async fn published(&self) -> Option<Vec<Position>> {
+        Some(positions(&self.coordinator.members().await.ok()?))
+    }
+
+    /// Adds the state of etcd to a status.
+    pub(crate) fn report(&self, health: &mut HealthStatus) {
+        health.etcd_error = self.drill_guard.refusal().or_else(|| self.coordinator.failure());
+        health.etcd_members.clone_from(&self.etcd_members.lock());
+    }
+
+    /// Keeps the count of etcd's members current, whenever this node is the RW.
+    pub(crate) async fn count_members(&self) {
+        loop {
+            tokio::time::sleep(self.coordinator.ttl() / 5).await;
+            if !self.peers.own().await.is_some_and(|own| own.role == NodeRole::Rw) {
+                *self.etcd_members.lock() = None;
+                continue;
+            }
+            let known = self.etcd_members.lock().as_ref().map(|members| members.total);
+            let counted = count_etcd_members(&self.coordinator, known).await;
+            *self.etcd_members.lock() = counted;
+        }
+    }
+
+    /// Takes the leader key for `epoch`. May preempt the RW of the `followed` epoch, depending on the time `waited`.
+    async fn claim(&self, followed: Epoch, epoch: Epoch, waited: Duration) -> Result<Claim, NotAcquired> {
+        match self.key.claim(epoch, None).await {
+            Err(NotAcquired::Held(holder))
+                if election::promoted_may_preempt(followed, holder.epoch, waited) =>
+            {
+                let holding = self.holding_of(&holder).await?;
+                log_preemption(&holder, Fault::Superseded);
+                self.key.claim(epoch, holding).await
+            }
+            result => result,
+        }
+    }
+
+    /// Reads the leader key for a conditional preemption of `holder`; `None` if `holder` no longer has it.
+    async fn holding_of(&self, holder: &Holder) -> Result<Option<Holding>, Error> {
+        Ok(self.coordinator.holding().await?.filter(|holding| holding.holder() == holder))
+    }
+}
+
+fn log_preemption(holder: &Holder, fault: Fault) {
+    warn!(rw = holder.name, epoch = %holder.epoch, why = %fault, "preempting the holder of the leader key");
 }
 
 impl headwater_rw_node::LeaderKey for Coordination {

@@ -1,10 +1,10 @@
-//! The node process: the programs `rw-node` and `ro-node`, their start-up, and etcd elections.
+//! The node process: the programs `rw-node` and `ro-node`, their start-up, and elections.
 //!
 //! The data directory and the start-up rules (F1 to F3) decide the first role. The programs differ only when
 //! that directory is empty: `rw-node` bootstraps a cluster, and `ro-node` joins one.
 //!
 //! A process runs one role at a time, at one address, and changes roles without restarting. A promoted RO
-//! keeps its state in memory. An RW that steps down recovers as after a crash.
+//! keeps its state in memory, and so does an RW that steps down, unless it has uncommitted records.
 
 mod addresses;
 mod commit_mode;
@@ -12,14 +12,13 @@ mod config;
 #[cfg_attr(not(feature = "etcd"), path = "without_etcd.rs")]
 mod coordinate;
 mod data_dir_watch;
+mod election;
 mod endpoints;
 mod error;
 mod last_reason;
 mod leave;
 mod memory;
 mod peers;
-mod resume;
-mod rollback;
 mod startup;
 
 use std::ffi::OsString;
@@ -35,9 +34,9 @@ use headwater_node::config::{ConfigError, Fsync, Switch};
 use headwater_node::internal::{set_configured_addresses, start_host};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
-use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord};
+use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord, Lsn};
 use headwater_ro_node::{DurableLog, Ended, InitialState, RoError};
-use headwater_rw_node::ModeChange;
+use headwater_rw_node::internal::{EpochEnd, FinalState, serve_epoch};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::layers::LayerStore;
@@ -50,6 +49,7 @@ use tracing::{error, info, warn};
 
 use crate::config::Config;
 use crate::coordinate::{Affiliation, Coordination};
+use crate::election::Failover;
 use crate::endpoints::Listeners;
 use crate::error::RunError;
 use crate::peers::Peers;
@@ -170,6 +170,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     }
     let coordination = Coordination::of(&config, &host, dir.as_ref(), may_be_in_drill)?;
     let archive = config.common.archive().map(Archive::open).transpose()?;
+    let failover = Failover::new(&config, &host, coordination.clone());
     let node = Node {
         program,
         config,
@@ -177,15 +178,13 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         host,
         dir,
         coordination,
+        failover,
         archive,
         handing_over: Arc::default(),
     };
-    let handover =
-        node.coordination.clone().map(|etcd| node.host.control().spawn(etcd.hand_over_when_stalled()));
+    let supervisor = node.host.control().spawn(node.failover.clone().supervise_rw());
     let result = node.run_roles(server);
-    if let Some(handover) = handover {
-        handover.abort();
-    }
+    supervisor.abort();
     node.host.stop.stop();
     endpoints.end(&node.host);
     node.host.end();
@@ -199,6 +198,7 @@ struct Node {
     host: Host,
     dir: Option<Arc<DataDir>>,
     coordination: Option<Arc<Coordination>>,
+    failover: Arc<Failover>,
     archive: Option<Archive>,
     /// Held while a non-voter tries to pass the RW role on.
     handing_over: Arc<tokio::sync::Mutex<()>>,
@@ -263,7 +263,7 @@ impl Node {
                         .control()
                         .spawn(leave::hand_over(Peers::of(&self.host), self.handing_over.clone()));
                 }
-                let (ended, change) = headwater_rw_node::run_epoch(
+                let end = serve_epoch(
                     &self.host,
                     server,
                     &self.config.rw.with_commit(commit),
@@ -272,25 +272,43 @@ impl Node {
                     lease,
                     self.archive.clone(),
                 )?;
-                match ended {
-                    headwater_rw_node::Ended::Stopped => Ok(None),
-                    headwater_rw_node::Ended::StoodDown => self.after_step_down(change).map(Some),
+                match end {
+                    EpochEnd::Stopped => Ok(None),
+                    EpochEnd::SteppedDown { next_commit, state: Some(state) } => {
+                        Ok(Some(self.role_from_memory(state, next_commit)))
+                    }
+                    EpochEnd::SteppedDown { next_commit, state: None } => {
+                        self.recover_after_step_down(next_commit).map(Some)
+                    }
                 }
             }
             Role::Ro(initial) => self.follow(initial, server),
         }
     }
 
-    /// Recovers the log as after a crash, because it may extend past the next RW's.
+    /// The role after an epoch whose writes have all committed. The node stays the RW only for a `requested` commit mode (F21).
+    fn role_from_memory(&self, state: FinalState, requested: Option<CommitMode>) -> Role {
+        if requested.is_some() {
+            let options = EpochOptions::new(self.config.rw.lease(), Instant::now());
+            return Role::Rw(state.into_log_state(), options, requested);
+        }
+        let FinalState { dir, identity, log, applied, close } = state;
+        Role::Ro(InitialState {
+            log,
+            applied,
+            tail: close.into_iter().collect(),
+            whole: Lsn::ZERO,
+            kept: Some(DurableLog { dir, identity: Some(identity) }),
+            archive: self.archive.clone(),
+        })
+    }
+
+    /// Recovers the log as after a crash, because it has records that the state lacks.
     ///
     /// An election during that time would miss what this node has not shipped (F7). So the node keeps the etcd
     /// leader key until a candidate needs it, or until it responds as an RO.
-    fn after_step_down(&self, change: Option<ModeChange>) -> Result<Role, RunError> {
-        let (ended, requested) = (Some(Instant::now()), change.as_ref().map(|change| change.mode));
-        // F21. An RW that has only ended its epoch continues from memory.
-        if let Some(state) = change.and_then(|change| change.state) {
-            return Ok(Role::Rw(state, EpochOptions::new(self.config.rw.lease(), Instant::now()), requested));
-        }
+    fn recover_after_step_down(&self, requested: Option<CommitMode>) -> Result<Role, RunError> {
+        let ended = Some(Instant::now());
         let (Some(coordination), Some(dir)) = (&self.coordination, &self.dir) else {
             return self.recover_role(ended, requested);
         };
@@ -304,18 +322,7 @@ impl Node {
     /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
     fn follow(&self, initial: InitialState<AnyRecord>, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
-        match &self.coordination {
-            Some(coordination) => drop(host.control().spawn(coordination.clone().stand_by(role.clone()))),
-            None => {
-                host.control().spawn(resume::resume(Peers::of(host), role.clone()));
-                let pledge = self.dir.as_ref().map(|dir| dir.pledge()).transpose()?.unwrap_or_default();
-                host.control().spawn(rollback::recover_switchover(
-                    Peers::of(host),
-                    pledge.epoch,
-                    role.clone(),
-                ));
-            }
-        }
+        host.control().spawn(self.failover.clone().stand_by(role.clone()));
         let ended =
             headwater_ro_node::run(host, server, &self.config.ro, self.config.rw.entry_bytes_max(), initial);
         role.stop();

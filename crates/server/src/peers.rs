@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_client::{ClientError, Connection, ControlPlane, PromotionError, run_promotion};
+use headwater_client::{ClientError, Connection, ControlPlane};
 use headwater_failover::NodeView;
 use headwater_failover::internal::addresses_to_ask;
-use headwater_failover::promotion::{Mode, Request};
 use headwater_node::internal::configured_addresses;
 use headwater_node::{Current, Host};
+use headwater_protocol::Error;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::{Epoch, Error};
 use headwater_security::Identity;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -23,7 +22,7 @@ pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The status timeout when nothing can proceed without that node.
 pub(crate) const SLOW_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The status timeout for a node that has just failed to respond.
-const SILENT_STATUS_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const SILENT_STATUS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The cluster as this node reaches it.
 #[derive(Clone)]
@@ -36,8 +35,8 @@ pub(crate) struct Peers {
     seeds: Vec<String>,
     /// Where to look for members whose address is unknown (F24).
     configured: Vec<String>,
-    /// An address for which surveys wait only briefly.
-    silent: Option<String>,
+    /// An address for which surveys wait only briefly, and for how long.
+    silent: Option<(String, Duration)>,
     status_timeout: Duration,
 }
 
@@ -54,7 +53,6 @@ impl Peers {
         }
     }
 
-    #[cfg(feature = "etcd")]
     pub(crate) fn with_seeds(self, seeds: Vec<String>) -> Peers {
         Peers { seeds, ..self }
     }
@@ -63,9 +61,10 @@ impl Peers {
         Peers { status_timeout, ..self }
     }
 
-    #[cfg(feature = "etcd")]
-    pub(crate) fn with_silent(self, silent: Option<String>) -> Peers {
-        Peers { silent: self.silent.clone().or(silent), ..self }
+    /// Has no effect if another address is silent already.
+    pub(crate) fn with_silent(mut self, address: &str, timeout: Duration) -> Peers {
+        self.silent.get_or_insert_with(|| (address.to_owned(), timeout));
+        self
     }
 
     /// This node; `None` between two roles.
@@ -75,18 +74,13 @@ impl Peers {
 
     /// The nodes at `addresses` that respond.
     pub(crate) async fn views(&self, addresses: &[String]) -> Vec<NodeView> {
-        let timeout = |address| {
-            if self.silent.as_ref() == Some(address) { SILENT_STATUS_TIMEOUT } else { self.status_timeout }
+        let timeout = |address: &String| match &self.silent {
+            Some((silent, timeout)) if silent == address => *timeout,
+            _ => self.status_timeout,
         };
         let responses = join_all(addresses.iter().map(|address| self.view(address, timeout(address)))).await;
         let log = |error: &ClientError| debug!(%error, "a peer did not send its status");
         responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
-    }
-
-    /// Tries to make this node the RW.
-    pub(crate) async fn take_role(&self, mode: Mode) -> Result<(), PromotionError> {
-        let request = Request::new(mode, Some(self.address.clone()), Epoch::NONE);
-        run_promotion(self, &request).await.map(drop)
     }
 }
 

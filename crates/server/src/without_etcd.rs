@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use headwater_failover::election::Position;
 use headwater_node::{Host, Stop};
 use headwater_protocol::Epoch;
+use headwater_protocol::status::HealthStatus;
 use headwater_rw_node::LeaderLease;
 use headwater_wal::DataDir;
 use uuid::Uuid;
 
 use crate::config::Config;
+use crate::election::Failover;
 use crate::error::RunError;
 
 #[expect(dead_code, reason = "only etcd needs the cluster id")]
@@ -45,7 +48,15 @@ impl Coordination {
 
     pub(crate) async fn resign_for_candidate(self: Arc<Self>, _: Vec<String>) {}
 
-    pub(crate) async fn hand_over_when_stalled(self: Arc<Self>) {}
+    pub(crate) async fn abandon(&self, _: Epoch) {}
 
-    pub(crate) async fn stand_by(self: Arc<Self>, _: Stop) {}
+    pub(crate) async fn stand_by(&self, _: &Failover) {}
+
+    pub(crate) async fn published(&self) -> Option<Vec<Position>> {
+        match *self {}
+    }
+
+    pub(crate) fn report(&self, _: &mut HealthStatus) {}
+
+    pub(crate) async fn count_members(&self) {}
 }

@@ -7,47 +7,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_failover::commit_mode::check_change;
-use headwater_protocol::{CommitMode, Error, LastRecord, Lsn, formats};
-use headwater_wal::LogState;
+use headwater_failover::internal::voters_may_elect;
+use headwater_protocol::{CommitMode, Epoch, Error, LastRecord, formats};
 use tracing::info;
 
 use super::Rw;
-use crate::write::commit::Committer;
-
-/// The next epoch of an RW that changes the commit mode.
-#[non_exhaustive]
-pub struct ModeChange {
-    /// Its mode.
-    pub mode: CommitMode,
-    /// Its initial state, so that the pause does not grow with the data. `None` if the log must be recovered.
-    pub state: Option<LogState>,
-}
-
-impl ModeChange {
-    /// The flusher has stopped. `drained` is the end of the writes, if all have committed.
-    pub(crate) fn new(mode: CommitMode, committer: &Committer, drained: Option<Lsn>) -> ModeChange {
-        let Committer { wal, log, .. } = committer;
-        // The state is at the end of the log only if nothing but a durable close record follows those writes.
-        let close = drained.filter(|end| *end < wal.flushed()).and_then(|end| wal.record_info(end).ok());
-        let state = close.filter(|close| close.end == wal.appended()).map(|close| {
-            let end = LastRecord {
-                lsn: close.end,
-                start: close.start,
-                chain: close.chain,
-                epoch: close.epoch,
-                time_ms: close.time_ms,
-            };
-            LogState {
-                dir: wal.dir().clone(),
-                identity: wal.identity(),
-                log: log.clone(),
-                end,
-                published: end.start,
-            }
-        });
-        ModeChange { mode, state }
-    }
-}
 
 impl Rw {
     pub(super) async fn set_commit_mode(
@@ -65,6 +29,13 @@ impl Rw {
         }
         if mode == current {
             return self.annotate(|annotations| annotations.commit_pinned = true, deadline).await;
+        }
+        let confirmed = if self.committer.is_confirmed() { self.wal.epoch() } else { Epoch::NONE };
+        if mode == CommitMode::Local && voters_may_elect(&list.annotations, confirmed) {
+            return Err(refused(
+                "with `local`, voters that miss the change could elect a second RW; first restart the RW without \
+                 `election_timeout`, and wait until it serves",
+            ));
         }
         check_change(mode, &list.value, self.tolerance().absent).map_err(|why| refused(&why.to_string()))?;
         // The new epoch needs a segment. Removals may be waiting for this change (W12).

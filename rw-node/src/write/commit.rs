@@ -63,11 +63,19 @@ pub(crate) struct CommitSettings {
     pub(crate) default: CommitMode,
     /// Whether a write is refused when fewer ROs are attached than its mode waits for.
     pub(crate) refuse_when_short: bool,
+    /// Whether voters may replace this RW without any fence but the quorum lease (F25).
+    pub(crate) permits_elections: bool,
     /// The duration of read leases.
     pub(crate) read_lease_us: u64,
 }
 
 impl CommitSettings {
+    /// F25. Whether a write in `mode` is acknowledged only under the quorum lease. Nothing else would keep a replaced RW from
+    /// acknowledging it.
+    pub(crate) fn needs_quorum_lease(&self, mode: CommitMode) -> bool {
+        self.permits_elections && mode.replicas() < self.default.replicas()
+    }
+
     /// The commit condition of the recovered log. A restarted RW keeps its whole log, including records that
     /// were waiting for ROs (W8). A failover could still lose those, so until the default mode is met for
     /// them the RW serves no read and commits no later write, in any mode.
@@ -186,7 +194,8 @@ impl Committer {
         self.writer.awaited.bits(self.published())
     }
 
-    /// The commit condition of a new write. Fails if too few ROs are attached and `commit_when_short` is `refuse`.
+    /// The commit condition of a new write. Fails if too few ROs are attached and `commit_when_short` is `refuse`,
+    /// or if the write could not be acknowledged for lack of the quorum lease.
     pub(crate) fn condition(
         &self,
         requested: Option<CommitMode>,
@@ -201,9 +210,17 @@ impl Committer {
                 return Err(Error::TooFewReplicas { attached, needed });
             }
         }
+        if let Some(why) = self.lease_refusal(mode) {
+            return Err(Error::ReplicaBehind { applied: self.visible.get(), why });
+        }
         let can_fall_back = mode != default && mode != CommitMode::Local;
         let from = || deadline.min(Instant::now() + FALLBACK_AFTER_MAX);
         Ok(CommitCondition { mode, fallback: can_fall_back.then(|| (from(), default)) })
+    }
+
+    /// Why a write in `mode` may not be acknowledged now, although it has met that mode.
+    pub(crate) fn lease_refusal(&self, mode: CommitMode) -> Option<String> {
+        self.settings.needs_quorum_lease(mode).then(|| self.quorum_lease.refusal(Duration::ZERO)).flatten()
     }
 
     /// Called when RO positions or the commit quorum change, or a deadline passes. That matters only if ROs are

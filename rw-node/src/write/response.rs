@@ -67,7 +67,7 @@ impl Committer {
         }
         let applied = applied.filter(|_| is_write);
         if self.visible().get() >= after && applied.is_none() && !may_have_fallen_back(is_write, &condition) {
-            return Handled::Now(self.if_current(reply, basis));
+            return Handled::Now(self.if_current(reply, basis, condition.mode));
         }
         if basis == Basis::Record && applied.is_none() && condition.fallback.is_none() {
             return Handled::Committing(
@@ -95,7 +95,7 @@ impl Committer {
                     )));
                 }
             }
-            committer.if_current(reply, basis)
+            committer.if_current(reply, basis, condition.mode)
         };
         Handled::Later(wait.boxed())
     }
@@ -110,7 +110,7 @@ impl Committer {
         };
         tokio::select! {
             biased;
-            () = is_met => return self.if_current(reply, Basis::Repetition),
+            () = is_met => return self.if_current(reply, Basis::Repetition, mode),
             () = sleep_until(deadline.into()) => {}
             () = self.until_waits_aborted() => {}
         }
@@ -121,9 +121,14 @@ impl Committer {
 
     /// Withholds a reply that depends on the shards' states, unless the quorum lease shows that they are the newest.
     ///
-    /// A write that was made is always acknowledged. The ROs of its commit mode have it, and if that mode is at least
-    /// the default, every promotion quorum includes one of them (E4).
-    fn if_current(&self, reply: Reply, basis: Basis) -> Reply {
+    /// A write that was made needs no lease if its `mode` is at least the default: every promotion quorum includes one of
+    /// the ROs that have it (E4). A weaker one needs the lease only under F25.
+    fn if_current(&self, reply: Reply, basis: Basis, mode: CommitMode) -> Reply {
+        if basis == Basis::Record
+            && let Some(why) = self.lease_refusal(mode)
+        {
+            return Error::Unknown(format!("the write is in this RW's log, but {why}")).into();
+        }
         if matches!(basis, Basis::State | Basis::Receipt | Basis::Repetition)
             && let Some(why) = self.quorum_lease.refusal(Duration::ZERO)
         {
@@ -152,13 +157,14 @@ impl Committer {
 
 impl Acknowledger for Committer {
     fn may_acknowledge(&self, lsn: Lsn) -> bool {
-        self.visible().get() >= lsn
+        // The write's mode is unknown here, so without the lease `acknowledge` decides.
+        self.visible().get() >= lsn && self.lease_refusal(CommitMode::Local).is_none()
     }
 
     fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
         Box::pin(async move {
-            if self.may_acknowledge(write.lsn) || self.wait_visible(write.lsn, write.deadline).await {
-                return write.reply;
+            if self.visible().get() >= write.lsn || self.wait_visible(write.lsn, write.deadline).await {
+                return self.if_current(write.reply, Basis::Record, write.mode);
             }
             let condition = CommitCondition { mode: write.mode, fallback: None };
             not_visible(true, write.lsn, &condition, self.waits_for_holders()).into()

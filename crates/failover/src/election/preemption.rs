@@ -1,4 +1,4 @@
-//! When a node takes the leader key from a holder that cannot commit (F13, F14).
+//! When the ROs replace an RW that cannot commit (F13, F14). With etcd, that RW is the *holder* of the leader key.
 //!
 //! The ROs decide, because only they know whether they could replace the RW. An RW without its ROs cannot tell
 //! a partition from their crash, and after a crash an election would only lengthen the outage.
@@ -8,17 +8,19 @@
 
 use std::time::Duration;
 
+use headwater_protocol::internal::ElectionMethod;
 use headwater_protocol::status::LogPosition;
 use headwater_protocol::{Epoch, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::permit::permitted_method;
 use crate::leaving::can_promise;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
 /// The most terms that lengthen the wait for a holder that has not served yet.
-const TERMS_MAX: u64 = 16;
+pub(super) const TERMS_MAX: u64 = 16;
 /// How long a holder that takes part in a promotion has to release the key.
 const RELEASE_GRACE: Duration = Duration::from_secs(1);
 /// How long an RO may take to retry a handshake, once it can reach the RW again.
@@ -74,6 +76,22 @@ pub struct Watchdog {
     was_leased: bool,
     /// The epoch lease. An RW that changes the commit mode is silent until those of its previous epoch have expired (F21).
     pub lease: Duration,
+    /// Set on a node that has `election_timeout`.
+    elections: Option<Elections>,
+}
+
+/// The settings of a node that has `election_timeout`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Elections {
+    /// How long the voters wait for a silent RW.
+    pub timeout: Duration,
+    /// What chooses the node that starts the promotion.
+    pub method: ElectionMethod,
+}
+
+/// Makes `watchdog` follow these settings.
+pub fn with_elections(watchdog: Watchdog, elections: Option<Elections>) -> Watchdog {
+    Watchdog { elections, ..watchdog }
 }
 
 impl Watchdog {
@@ -88,6 +106,7 @@ impl Watchdog {
             replaceable_since: None,
             was_leased: false,
             lease: Duration::ZERO,
+            elections: None,
         }
     }
 
@@ -125,6 +144,10 @@ impl Watchdog {
                 (rw.followers < needed + rw.silent_followers).then_some(Fault::TooFewFollowers)
             }
             Probe::Responded(_) if self.has_served(own) => return Some(Fault::Ended),
+            // Without a key to release, a candidate that has lost its promotion would be awaited forever.
+            Probe::Responded(node) if self.is_keyless() && node.role != NodeRole::Candidate => {
+                return Some(Fault::Ended);
+            }
             // It is running its election.
             Probe::Responded(_) => None,
             Probe::Refused | Probe::Silent => Some(Fault::Unreachable),
@@ -132,14 +155,16 @@ impl Watchdog {
         // The silence began before the first probe, which waits for the epoch lease to expire.
         let is_first = std::mem::replace(&mut self.was_leased, own.is_leased());
         let unnoticed = own.staleness.filter(|_| is_first && fault == Some(Fault::Unreachable));
-        let began = sent.saturating_sub(unnoticed.unwrap_or_default().min(self.ttl / 5));
+        let unnoticed_max = self.election_timeout(own).map_or(self.ttl / 5, |timeout| timeout / 2);
+        let began = sent.saturating_sub(unnoticed.unwrap_or_default().min(unnoticed_max));
         // ROs can be detached for a long time through no fault of the RW, so that time does not count toward a silence.
         let lacks_followers = fault == Some(Fault::TooFewFollowers);
         self.failing.take_if(|(last, _)| (*last == Fault::TooFewFollowers) != lacks_followers);
         self.replaceable_since.take_if(|_| self.failing.is_none());
         self.failing = fault.map(|fault| (fault, self.failing.map_or(began, |(_, since)| since)));
         // An RW that refuses connections and still has the key a TTL later is alive, behind a firewall.
-        let has_ended = matches!(probe, Probe::Refused) && fault.is_some() && self.has_served(own);
+        let was_running = self.has_served(own) || self.is_keyless();
+        let has_ended = matches!(probe, Probe::Refused) && fault.is_some() && was_running;
         fault
             .filter(|_| self.time_left(own, now) == Some(Duration::ZERO))
             .or(has_ended.then_some(Fault::Ended))
@@ -150,11 +175,26 @@ impl Watchdog {
     /// An RO that has just come back within reach has not retried its handshake yet, so a lack of followers must show in
     /// every survey for the second half of the TTL.
     pub fn observe_survey(&mut self, fault: Fault, nodes: &[NodeView], now: Duration) -> bool {
-        let is_replaceable = may_preempt(fault, self.epoch, self.ttl, nodes);
+        // The other ROs lost contact up to a heartbeat later, so three quarters of an election timeout suffice for them.
+        let timeout = nodes.first().and_then(|own| self.election_timeout(own));
+        let ttl = timeout.filter(|_| fault == Fault::Unreachable).map_or(self.ttl, |timeout| timeout * 3 / 2);
+        // No key passes on after a switchover that was abandoned. `VoterView::defers` waits for one that is running.
+        let epoch = if self.is_keyless() && fault == Fault::Ended { Epoch::MAX } else { self.epoch };
+        let is_replaceable = may_preempt(fault, epoch, ttl, nodes);
         let must_last = is_replaceable && fault == Fault::TooFewFollowers;
         self.replaceable_since = must_last.then(|| self.replaceable_since.unwrap_or(now));
         let wait = (self.ttl / 2).max(REATTACH_GRACE);
         is_replaceable && self.replaceable_since.is_none_or(|since| now >= since + wait)
+    }
+
+    /// The timeout for a silent holder, if the RW that `own` has followed permits it (F25).
+    fn election_timeout(&self, own: &NodeView) -> Option<Duration> {
+        let elections = self.elections?;
+        permitted_method([own].into_iter()).map(|_| elections.timeout)
+    }
+
+    fn is_keyless(&self) -> bool {
+        self.elections.is_some_and(|elections| elections.method == ElectionMethod::Voters)
     }
 
     /// Whether `own` has followed the holder in its epoch.
@@ -171,6 +211,12 @@ impl Watchdog {
         } else {
             (self.has_served(own), own.epoch)
         };
+        if let Some(timeout) =
+            self.election_timeout(own).filter(|_| has_worked && fault == Fault::Unreachable)
+        {
+            // An RW that has closed its links may be changing the commit mode or stepping down, which silences it.
+            return if own.attached { timeout } else { timeout * 2 + self.lease * 5 / 4 };
+        }
         if has_worked {
             return if fault == Fault::TooFewFollowers { self.ttl / 2 } else { self.ttl };
         }

@@ -14,6 +14,7 @@ use super::{
     Choice, Contention, Mode, Promise, RESTART_GRACE, Refusal, Request, Survey, candidate, doubt, term,
 };
 use crate::addresses::is_same_list;
+use crate::election::permit::permitted_method;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
@@ -61,7 +62,7 @@ impl Attempt {
         }
         let target = request.target.as_ref().map(|target| survey.resolve(target).cloned()).transpose()?;
         // F20. An operator cannot name a non-voter. It is promoted only if it is ahead of every voter.
-        let is_automatic = matches!(request.mode, Mode::Election | Mode::Recovery);
+        let is_automatic = request.mode.is_election() || request.mode == Mode::Recovery;
         if let Some(non_voter) = target.as_ref().filter(|target| !target.keeps_log && !is_automatic) {
             return Err(Refusal::NoSuchNode(non_voter.name.clone()));
         }
@@ -70,7 +71,7 @@ impl Attempt {
         }
         let mode = request.mode;
         let previous = match (survey.rw(), survey.former_rw()) {
-            (Some(rw), _) if mode == Mode::Election => Previous::Absent(Some(rw.advertised.clone())),
+            (Some(rw), _) if mode.is_election() => Previous::Absent(Some(rw.advertised.clone())),
             (Some(rw), _) => Previous::Serving(rw.clone()),
             (None, Some(former)) => Previous::Former(former.clone()),
             (None, None) => Previous::Absent(survey.silent_rw().map(str::to_owned)),
@@ -78,6 +79,7 @@ impl Attempt {
         let (pledge, unfit) = (Pledge { epoch: request.after, by: id }, request.unfit.clone());
         let etcd = request.floor.map(|floor| Evidence { floor, latest: request.after });
         let mut attempt = Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit, etcd };
+        attempt.check_permit(&[])?;
         attempt.advance_term();
         attempt.check_feasible()?;
         Ok(attempt)
@@ -176,10 +178,20 @@ impl Attempt {
 
     /// Chooses the next RW, if these promises suffice.
     pub fn choose(&self, promises: &[Promise]) -> Result<Choice, Refusal> {
+        self.check_permit(promises)?;
         match self.choose_among(promises) {
             Err(behind @ Refusal::Behind { .. }) => self.skip_unfit(promises).ok_or(behind),
             result => result,
         }
+    }
+
+    /// F25. The `promises` matter, because a voter can have followed another epoch since the survey.
+    fn check_permit(&self, promises: &[Promise]) -> Result<(), Refusal> {
+        let nodes = self.survey.nodes.iter().chain(promises.iter().map(|promise| &promise.node));
+        if self.mode == Mode::QuorumElection && permitted_method(nodes).is_none() {
+            return Err(Refusal::NotPermitted);
+        }
+        Ok(())
     }
 
     /// F15. Chooses the target without the unfit nodes that are ahead of it. The others must be a quorum that
@@ -325,7 +337,7 @@ impl Attempt {
             Mode::Switchover | Mode::Recovery => true,
             // With `local`, the RW has acknowledged writes that it has not shipped.
             Mode::Failover => self.cooperating_rw().is_some() && !self.surveyed_quorum().fences(),
-            Mode::Forced | Mode::Election | Mode::Resume => false,
+            Mode::Forced | Mode::Election | Mode::QuorumElection | Mode::Resume => false,
         }
     }
 

@@ -119,4 +119,9 @@ pub enum Refusal {
         /// The names and addresses of the members that have not promised.
         absent: Vec<String>,
     },
+    /// A quorum alone may not fence the last RW (F25).
+    #[error(
+        "the last RW did not have `election_timeout`, or its commit mode was `local`. Start it, or run `headwater promote`"
+    )]
+    NotPermitted,
 }

@@ -7,7 +7,7 @@ use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::status::{ElectionStatus, NodeReport, NodeStatus};
+use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeReport, NodeStatus};
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{AsyncLog, ShardLog, View};
 use parking_lot::RwLock;
@@ -67,8 +67,8 @@ impl<S: Service> Role for Running<S> {
     }
 }
 
-/// Returns why requests to etcd fail, if they do.
-pub(crate) type EtcdProbe = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+/// Adds what the node knows about etcd and elections to a status.
+pub(crate) type FailoverProbe = Arc<dyn Fn(&mut HealthStatus) + Send + Sync>;
 
 /// How many roles a node has begun.
 #[derive(Clone, Copy, Default)]
@@ -85,18 +85,13 @@ enum Roles {
 pub struct Current {
     role: Arc<ShardedLock<Option<Arc<dyn Role>>>>,
     roles: Arc<RwLock<Roles>>,
-    etcd: Arc<RwLock<Option<EtcdProbe>>>,
+    pub(crate) failover_probe: Arc<RwLock<Option<FailoverProbe>>>,
     pub(crate) election: Arc<RwLock<ElectionStatus>>,
     /// Signals the end of a role. Each [`Current::during_role`] holds a receiver.
     ended: watch::Sender<()>,
 }
 
 impl Current {
-    /// Makes later roles report the result of `probe` as their etcd error.
-    pub fn set_etcd_probe(&self, probe: impl Fn() -> Option<String> + Send + Sync + 'static) {
-        *self.etcd.write() = Some(Arc::new(probe));
-    }
-
     /// Makes the status report `election`.
     pub fn set_election(&self, election: ElectionStatus) {
         *self.election.write() = election;
@@ -104,10 +99,6 @@ impl Current {
 
     fn role(&self) -> ShardedLockReadGuard<'_, Option<Arc<dyn Role>>> {
         self.role.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn etcd_probe(&self) -> Option<EtcdProbe> {
-        self.etcd.read().clone()
     }
 
     /// Like [`Gate::admit`], and counts a refusal.

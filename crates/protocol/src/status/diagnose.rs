@@ -1,12 +1,14 @@
 //! Derives problems from reports, without I/O. `status`, `doctor`, the metrics and the status page all use these rules.
 
+mod elections;
+
 use std::fmt::Display;
 use std::time::Duration;
 
 use super::ProblemKind::{self, *};
 use super::{
     ArchiveStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeReport, NodeStatus, Problem,
-    ReadLeaseState, Role, UpstreamStatus,
+    ReadLeaseState, Role, Tolerance, UpstreamStatus,
 };
 use crate::CommitMode;
 use crate::internal::verbs_reason;
@@ -166,6 +168,9 @@ impl Findings<'_> {
             self.members(report);
             report.write_losses.iter().for_each(|loss| self.add(WritesLost, loss));
         }
+        if let Some(why) = elections::obstacle(report) {
+            self.add(FailoverImpossible, why);
+        }
         match report.failover.as_ref().and_then(|failover| failover.doubt) {
             Some(crate::Epoch::MAX) => {
                 self.add(LogInDoubt, "the data directory is a copy, and may be outdated")
@@ -255,7 +260,15 @@ impl Findings<'_> {
         } else if rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired) {
             self.add(TooFewReplicas, "the quorum lease has expired");
         }
-        if let Some(tolerance) = rw.tolerance.as_ref().filter(|it| it.failover == 0 && !it.absent.is_empty())
+        // The tolerance is also 0 with `local`, and for lack of etcd members. Neither is cured by removing a member.
+        let lacks_quorum = |tolerance: &&Tolerance| {
+            let others = rw.members.nodes.len().saturating_sub(1);
+            let spare = if needed == 0 { others } else { needed };
+            let is_joining = rw.members.nodes.iter().any(|member| !member.counts);
+            let is_short = tolerance.absent.len() >= spare || needed > others;
+            tolerance.failover == 0 && (is_short || (is_joining && needed > 0))
+        };
+        if let Some(tolerance) = rw.tolerance.as_ref().filter(lacks_quorum).filter(|it| !it.absent.is_empty())
         {
             let first = if counted < needed { "add an RO and " } else { "" };
             let commands = forget_commands(tolerance.absent.iter());
@@ -330,6 +343,9 @@ impl Findings<'_> {
             (CertificateExpiring, health.expiring_certificates.as_slice()),
         ] {
             errors.iter().for_each(|error| self.add(kind, error));
+        }
+        if let Some(why) = elections::missing_etcd_members(health) {
+            self.add(EtcdUnavailable, why);
         }
         for (kind, ms_ago) in [
             (Overloaded, health.overloaded_ms_ago),

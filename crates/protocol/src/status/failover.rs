@@ -53,14 +53,14 @@ pub struct FailoverStatus {
     pub annotations: Annotations,
 }
 
-/// How many more members can fail.
+/// How many more members can fail. Each is assumed to take a member of etcd with it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Tolerance {
     /// With this many fewer, enough remain to commit.
     pub writes: usize,
-    /// With this many fewer, including the RW, enough remain for a promotion.
+    /// With this many fewer, including the RW, enough remain for a promotion that loses no write.
     pub failover: usize,
     /// The addresses of the members that are detached or silent.
     pub absent: Vec<String>,

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::DiskStatus;
+use crate::internal::{ElectionMethod, EtcdMembers};
 
 /// The facts that [`NodeReport::problems`](super::NodeReport::problems) needs beyond the rest of the report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -59,9 +60,17 @@ pub struct HealthStatus {
     /// `other`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rdma_fallback: Option<String>,
+    /// On a node that has `election_timeout`: what chooses the node that starts a promotion.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub election_method: Option<ElectionMethod>,
+    /// On an RW that uses etcd: its members, once they are known.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd_members: Option<EtcdMembers>,
 }
 
-/// What an RO found when it last tried to elect an RW through etcd.
+/// What an RO found when it last tried to elect an RW.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -18,6 +18,11 @@ impl Config {
         let common = &self.common;
         let has_peers = self.ro.peers().chain(self.ro.rw()).next().is_some();
         let others = [
+            (
+                self.election_timeout.is_some_and(|timeout| timeout < self.rw.lease() * 2),
+                "election_timeout",
+                "a silent RW is replaced only after its lease has expired; set this to at least twice `lease`",
+            ),
             (common.connections_max == 0, "connections_max", "0 rejects all clients; it is not unlimited"),
             (
                 common.tls_ca.is_some() && common.tls_cert.is_none(),

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use headwater_client::PromotionError;
+use headwater_coordination::internal::replace_unfenced;
 use headwater_coordination::{Affiliation, Coordinator, Error, Holder, Holding, Leadership, NotAcquired};
 use headwater_failover::{NodeView, election};
 use headwater_node::Host;
@@ -115,8 +117,7 @@ impl LeaderKey {
             if let Some(lease) = key.held() {
                 return Ok(lease);
             }
-            let holder =
-                Holder { node: *key.id.lock(), name: key.name.clone(), address: key.address.clone(), epoch };
+            let holder = key.holder(epoch);
             let lease = Arc::new(match &preempt {
                 Some(holding) => key.coordinator.replace(holding, holder).await?,
                 None => key.coordinator.acquire(holder).await?,
@@ -129,6 +130,42 @@ impl LeaderKey {
             if lease.holds() { Ok(lease) } else { Err(Error::Over.into()) }
         };
         self.change(acquire).await.ok_or(Error::Over)?
+    }
+
+    /// Takes the key if it still matches `holding`, and runs `promote` at once. If that succeeds, a quorum has fenced the
+    /// preempted holder, and its lease no longer matters (F25).
+    ///
+    /// Until that holder is fenced in one of the two ways, the key is neither [held](LeaderKey::held) nor released. So no
+    /// other promotion, which may be a forced one, can rely on it.
+    pub(super) async fn preempt_by_quorum<F>(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        holding: Holding,
+        promote: impl FnOnce(&Leadership) -> F + Send + 'static,
+    ) -> Result<Result<(), PromotionError>, NotAcquired>
+    where
+        F: Future<Output = Result<(), PromotionError>> + Send,
+    {
+        let key = self.clone();
+        let preempt = async move {
+            let (lease, fencing) = replace_unfenced(&key.coordinator, &holding, key.holder(epoch)).await?;
+            // The key may have changed hands twice, or etcd may have lost its data, since `holding` was read.
+            if lease.predecessor() != Some(holding.holder()) {
+                // Once dropped, the lease takes a TTL to expire, which outlasts any that etcd has lost.
+                return Err(Error::Over.into());
+            }
+            let promoted = promote(&lease).await;
+            if promoted.is_err() {
+                fencing.wait(&key.coordinator, &lease).await;
+            }
+            *key.lease.lock() = Some((Arc::new(lease), Instant::now()));
+            Ok(promoted)
+        };
+        self.change(preempt).await.ok_or(Error::Over)?
+    }
+
+    fn holder(&self, epoch: Epoch) -> Holder {
+        Holder { node: *self.id.lock(), name: self.name.clone(), address: self.address.clone(), epoch }
     }
 
     /// Deletes the key if this node has it.

@@ -11,7 +11,7 @@ use headwater_wal::{DataDir, EpochOptions, LogIdentity, LogState};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use super::*;
-use crate::{Config, HeldLease, LeaderLease, run_epoch};
+use crate::{Config, HeldLease, LeaderLease, serve_epoch};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLUSTER: &str = "test";
@@ -41,7 +41,7 @@ fn with_rw(log: LogState, commit: CommitMode, test: impl FnOnce(&Host, &AtomicBo
     };
     let lease = Some(LeaderLease { held, key: None });
     thread::scope(|scope| {
-        let rw = scope.spawn(|| run_epoch(&host, server, &config, log, &options, lease, None).map(drop));
+        let rw = scope.spawn(|| serve_epoch(&host, server, &config, log, &options, lease, None).map(drop));
         while !host.current.is_serving() && !rw.is_finished() {
             thread::sleep(Duration::from_millis(1));
         }

@@ -55,7 +55,12 @@ impl Test {
             log,
             Arc::new(Replicas::default()),
             wal.clone(),
-            CommitSettings { default, refuse_when_short, read_lease_us: 600_000_000 },
+            CommitSettings {
+                default,
+                refuse_when_short,
+                permits_elections: false,
+                read_lease_us: 600_000_000,
+            },
         ));
         let flusher = {
             let committer = committer.clone();

@@ -17,6 +17,8 @@ use self::store::Store;
 
 /// How often etcd looks for expired leases.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The id of the only member.
+const MEMBER_ID: u64 = 1;
 
 type Reply<T> = Result<Response<T>, Status>;
 type Replies<T> = BoxStream<'static, Result<T, Status>>;
@@ -31,6 +33,7 @@ pub(super) fn serve(address: SocketAddr, incarnation: i64) {
     let etcd = Etcd(watch::Sender::new(Store::new(incarnation)));
     let server = Server::builder()
         .add_service(PbKvServer::new(etcd.clone()))
+        .add_service(PbClusterServer::new(etcd.clone()))
         .add_service(PbLeaseServer::new(etcd.clone()))
         .add_service(PbWatchServer::new(etcd.clone()));
     runtime.spawn(async move {
@@ -145,5 +148,30 @@ impl PbWatchService for Etcd {
         let created = PbWatchResponse { created: true, ..Default::default() };
         let responses = stream::iter([created]).chain(changes);
         Ok(Response::new(responses.map(Ok).boxed()))
+    }
+}
+
+#[tonic::async_trait]
+impl PbClusterService for Etcd {
+    async fn member_list(&self, _: Request<PbMemberListRequest>) -> Reply<PbMemberListResponse> {
+        let header = Some(PbResponseHeader { member_id: MEMBER_ID, ..Default::default() });
+        let members = vec![PbMember { id: MEMBER_ID, ..Default::default() }];
+        Ok(Response::new(PbMemberListResponse { header, members }))
+    }
+
+    async fn member_add(&self, _: Request<PbMemberAddRequest>) -> Reply<PbMemberAddResponse> {
+        unsupported("changes of its members")
+    }
+
+    async fn member_remove(&self, _: Request<PbMemberRemoveRequest>) -> Reply<PbMemberRemoveResponse> {
+        unsupported("changes of its members")
+    }
+
+    async fn member_update(&self, _: Request<PbMemberUpdateRequest>) -> Reply<PbMemberUpdateResponse> {
+        unsupported("changes of its members")
+    }
+
+    async fn member_promote(&self, _: Request<PbMemberPromoteRequest>) -> Reply<PbMemberPromoteResponse> {
+        unsupported("changes of its members")
     }
 }

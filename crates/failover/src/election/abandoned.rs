@@ -1,0 +1,53 @@
+//! How an RW regains a member that has promised an epoch which never started (F27).
+//!
+//! Promises never expire, so only a later term lets that member attach again. The RW starts one by a switchover.
+
+use std::time::Duration;
+
+use headwater_protocol::Epoch;
+
+use crate::promotion::{Mode, Request};
+use crate::{NodeRole, NodeView};
+
+/// The wait before a switchover doubles at most this often.
+const DOUBLINGS_MAX: u32 = 4;
+
+/// One node's observations of its members' promises.
+#[derive(Clone, Debug, Default)]
+pub struct AbandonedPromises {
+    /// The open promise in the last survey, and when it first appeared.
+    seen: Option<(Epoch, Duration)>,
+    /// The switchovers since this node was last an RW with all its members. Each one interrupts writes.
+    attempts: u32,
+}
+
+impl AbandonedPromises {
+    /// Records a check of this node. Returns whether it needs a survey: it is an RW that lacks a member.
+    pub fn must_survey(&mut self, own: &NodeView) -> bool {
+        let is_rw = own.role == NodeRole::Rw;
+        let lacks_member = own.followers + 1 < own.members.nodes.len();
+        if is_rw && !lacks_member {
+            *self = AbandonedPromises::default();
+        }
+        is_rw && lacks_member
+    }
+
+    /// The switchover to run, once a member has kept the same promise for `grace`. This node is the first of `nodes`.
+    pub fn plan(&mut self, nodes: &[NodeView], grace: Duration, now: Duration) -> Option<Request> {
+        let rw = nodes.first().filter(|own| own.role == NodeRole::Rw)?;
+        let is_member = |node: &&NodeView| rw.members.nodes.iter().any(|member| node.is_member(member));
+        let ros = nodes.iter().filter(is_member).filter(|node| node.role == NodeRole::Ro && node.keeps_log);
+        let promised = ros.clone().map(|ro| ro.promised).max().filter(|promised| *promised > rw.epoch);
+        self.seen.take_if(|(epoch, _)| Some(*epoch) != promised);
+        let (_, since) = *self.seen.get_or_insert((promised?, now));
+        // Without an attached RO, the ROs elect by themselves (F14). No node becomes the RW during an etcd outage.
+        let has_successor = ros.clone().any(|ro| ro.is_leased() && !ro.has_bad_disk() && !ro.etcd_failing);
+        if now < since + grace * (1 << self.attempts.min(DOUBLINGS_MAX)) || !has_successor || rw.etcd_failing
+        {
+            return None;
+        }
+        self.seen = None;
+        self.attempts += 1;
+        Some(Request::new(Mode::Switchover, None, Epoch::NONE))
+    }
+}

@@ -1,0 +1,46 @@
+//! What would keep automatic failover from working, although an RW still serves.
+
+use crate::CommitMode;
+use crate::internal::ElectionMethod;
+use crate::status::{HealthStatus, NodeReport, Role};
+
+/// Why a node that has `election_timeout` but no etcd would not see its RW replaced (F25).
+pub(super) fn obstacle(report: &NodeReport) -> Option<String> {
+    if report.health.as_ref()?.election_method != Some(ElectionMethod::Voters) {
+        return None;
+    }
+    let mode = report.commit?;
+    let replicas = usize::from(mode.replicas());
+    let voters = report.members.nodes.len();
+    let permit = report.failover.as_ref()?.annotations.election_permit;
+    let is_permitted = permit.is_some_and(|permit| {
+        permit.epoch == report.members.epoch && permit.method == ElectionMethod::Voters
+    });
+    let is_attached = report.upstream.as_ref().is_some_and(|upstream| upstream.connected);
+    let why = match report.role {
+        Role::Rw if mode == CommitMode::Local => {
+            "the commit mode is `local`; run `headwater commit-mode flushed:1`".to_owned()
+        }
+        // The next RW must commit without this one.
+        Role::Rw if voters < replicas + 2 => {
+            format!("`{mode}` needs {} voters for that, and the cluster has {voters}; add ROs", replicas + 2)
+        }
+        Role::Ro if report.keeps_log && is_attached && replicas > 0 && !is_permitted => {
+            "the RW lacks that setting, or uses etcd; give all voters the same settings".to_owned()
+        }
+        _ => return None,
+    };
+    Some(format!("`election_timeout` cannot replace a lost RW, because {why}"))
+}
+
+/// Describes an etcd that has lost members. If requests to it fail, their error says more.
+pub(super) fn missing_etcd_members(health: &HealthStatus) -> Option<String> {
+    let members = health.etcd_members.as_ref().filter(|it| it.down > 0 && health.etcd_error.is_none())?;
+    Some(format!(
+        "{} of etcd's {} members are up, and {} more can fail; restart or replace the member at {}",
+        members.total.saturating_sub(members.down),
+        members.total,
+        members.tolerance(),
+        members.silent_endpoints.join(" and ")
+    ))
+}
