@@ -239,7 +239,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           problem: etcd-unavailable
-          summary: '{{ $labels.instance }}: Requests to etcd fail'
+          summary: '{{ $labels.instance }}: Requests to etcd fail, or it has lost a member'
           description: Restore etcd; the RW steps down when its etcd leader lease expires.
           runbook: docs/operations/runbooks.md#repair-etcd-or-security-files
 

@@ -133,14 +133,14 @@ impl KeepAlive {
                         // `replace` has waited out the preempted leases, and its caller a lost one (`Previous::None`).
                         self.claim.unfenced.clear();
                         self.claim.epoch_min = self.claim.epoch_min.max(epoch);
-                        // If `rw` is no longer its own, the next renewal notices.
-                        writes.push(write(coordinator, self.claim.clone(), coordinator.puts(&self.claim), Ok(()), result));
+                        // A node that has taken `rw` may already serve, if a quorum has fenced this one (F25).
+                        writes.push(write(coordinator, self.claim.clone(), coordinator.puts(&self.claim), result));
                     }
                     Some(Command::SetFloor(floor, result)) => {
                         self.claim.floor = Some(floor);
                         // A node that has taken `rw` would not see this floor (F22).
                         let puts = coordinator.put_floor(&self.claim);
-                        writes.push(write(coordinator, self.claim.clone(), puts, Err(Error::Over), result));
+                        writes.push(write(coordinator, self.claim.clone(), puts, result));
                     }
                     Some(Command::Resign(result)) => return End::Resigned(result),
                     None => return End::Dropped,
@@ -217,15 +217,14 @@ async fn renew(coordinator: &Coordinator, lease: i64) -> Result<Renewal, Error> 
     Ok(Renewal { sent, snapshot: coordinator.snapshot().await? })
 }
 
-/// Records the holder's epoch or floor, if `rw` is still its own. Otherwise the result is `if_taken`.
+/// Records the holder's epoch or floor, and fails unless `rw` is still its own.
 async fn write(
     coordinator: &Coordinator,
     claim: Claim,
     puts: Result<Vec<TxnOp>, Error>,
-    if_taken: Result<(), Error>,
     result: oneshot::Sender<Result<(), Error>>,
 ) {
-    let written = async { if if_own(coordinator, &claim, puts?).await? { Ok(()) } else { if_taken } };
+    let written = async { if if_own(coordinator, &claim, puts?).await? { Ok(()) } else { Err(Error::Over) } };
     // The send fails only if the caller was cancelled.
     let _ = result.send(written.await);
 }

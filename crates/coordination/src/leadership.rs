@@ -205,8 +205,8 @@ impl Leadership {
         let _ = self.ended.clone().changed().await;
     }
 
-    /// Records the epoch that has started in `rw` and `reign`. After [`Error::Unavailable`] the outcome is
-    /// unknown.
+    /// Records the epoch that has started in `rw` and `reign`. Fails with [`Error::Over`] if `rw` is no longer this
+    /// holder's. After [`Error::Unavailable`] the outcome is unknown.
     pub async fn set_epoch(&self, epoch: Epoch) -> Result<(), Error> {
         self.write(|reply| Command::SetEpoch(epoch, reply)).await
     }

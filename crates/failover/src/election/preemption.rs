@@ -15,6 +15,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::permit::permitted_method;
+use super::voters::may_fill_vacancy;
 use crate::leaving::can_promise;
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
@@ -48,7 +49,7 @@ pub enum Fault {
     /// It has not responded for a TTL.
     #[error("it is unreachable")]
     Unreachable,
-    /// One of its flushes has taken a TTL, and its version is too old to give up the role by itself (F16).
+    /// One of its flushes has taken a TTL, and it cannot give up the role by itself (F16).
     #[error("its disk hangs")]
     DiskHung,
     /// The ROs have promised a later epoch to an attempt that never completed.
@@ -138,6 +139,10 @@ impl Watchdog {
             {
                 return Some(Fault::DiskHung);
             }
+            // F16. Without a key to release, an RW can hand over only to the ROs that it reaches.
+            Probe::Responded(rw) if is_holder(rw) && rw.disk_wait >= self.ttl * 2 && self.is_keyless() => {
+                return Some(Fault::DiskHung);
+            }
             Probe::Responded(rw) if is_holder(rw) && own.promised > rw.epoch => Some(Fault::Superseded),
             _ if own.is_leased() => None,
             Probe::Responded(rw) if is_holder(rw) => {
@@ -178,9 +183,10 @@ impl Watchdog {
         // The other ROs lost contact up to a heartbeat later, so three quarters of an election timeout suffice for them.
         let timeout = nodes.first().and_then(|own| self.election_timeout(own));
         let ttl = timeout.filter(|_| fault == Fault::Unreachable).map_or(self.ttl, |timeout| timeout * 3 / 2);
-        // No key passes on after a switchover that was abandoned. `VoterView::defers` waits for one that is running.
-        let epoch = if self.is_keyless() && fault == Fault::Ended { Epoch::MAX } else { self.epoch };
-        let is_replaceable = may_preempt(fault, epoch, ttl, nodes);
+        let is_replaceable = match fault {
+            Fault::Ended if self.is_keyless() => may_fill_vacancy(nodes),
+            _ => may_preempt(fault, self.epoch, ttl, nodes),
+        };
         let must_last = is_replaceable && fault == Fault::TooFewFollowers;
         self.replaceable_since = must_last.then(|| self.replaceable_since.unwrap_or(now));
         let wait = (self.ttl / 2).max(REATTACH_GRACE);

@@ -10,7 +10,9 @@ use uuid::Uuid;
 
 use super::Position;
 use super::preemption::TERMS_MAX;
+use crate::leaving::can_promise;
 use crate::promotion::{Contention, Survey};
+use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 
 /// For how many election timeouts an attempt that holds promises may lack a candidate.
@@ -104,6 +106,15 @@ impl VoterView {
             (survey.promised().get() / Epoch::TERM).saturating_sub(survey.epoch().get() / Epoch::TERM);
         since.is_some_and(|since| now < since + timeout * timeouts * terms.clamp(1, TERMS_MAX) as u32)
     }
+}
+
+/// Whether the responding `nodes` may elect, once their RW has ended: the detached ROs are a promotion quorum, and the next RW
+/// could commit. That counts a node with a new id or an empty disk, which can join only once there is an RW.
+pub(super) fn may_fill_vacancy(nodes: &[NodeView]) -> bool {
+    let quorum = Quorum::of(nodes.iter());
+    let takes_part = nodes.iter().filter(|node| can_promise(node, &quorum.members));
+    let detached = takes_part.clone().filter(|node| node.role == NodeRole::Ro && !node.attached);
+    quorum.fences() && quorum.is_met_by(detached) && takes_part.count() >= quorum.commit_size()
 }
 
 /// The positions that `nodes` would publish in etcd.

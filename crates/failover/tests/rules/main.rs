@@ -1,4 +1,4 @@
-//! The rules F1 to F15 of `docs/internals/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
+//! The rules of `docs/internals/failover.md`, one decision at a time. `tests/model` checks F1 to F10 together.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
@@ -6,6 +6,7 @@ mod addresses;
 mod candidate;
 mod commit_mode;
 mod doubt;
+mod elections;
 mod preemption;
 mod fixtures;
 mod follower;

@@ -36,8 +36,8 @@ fn note(section: Section) -> &'static str {
              [offloading](../operations/shared-storage.md)."
         }
         Section::Failover => {
-            "A new RO needs `peers` or `rw`. See [membership](../operations/cluster.md#membership) and \
-             [etcd](../operations/etcd.md)."
+            "A new RO needs `peers` or `rw`. See [membership](../operations/cluster.md#membership), \
+             [automatic failover](../operations/elections.md) and [etcd](../operations/etcd.md)."
         }
         Section::Commits => {
             "All but `read_lease` apply while the node is the RW, so set them alike on all nodes. See \

@@ -1,0 +1,208 @@
+//! Elections after `election_timeout` (F25 to F27), and the last RW's return without them (F7, F17).
+
+use std::time::Duration;
+
+use headwater_failover::election::{Fault, Probe, Watchdog};
+use headwater_failover::internal::{
+    AbandonedPromises, Comeback, Elections, VoterView, grant_permit, stall_timeout, voters_may_elect,
+    with_elections,
+};
+use headwater_failover::promotion::{Mode, Refusal};
+use headwater_failover::quorum::Quorum;
+use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::internal::ElectionMethod::{self, Etcd, Voters};
+use headwater_protocol::internal::ElectionPermit;
+use headwater_protocol::{CommitMode, Epoch};
+
+use crate::fixtures::{
+    FIRST, NEXT_TERM, changed, cluster, empty, id, log, members, plan, promises, promote, start_epoch,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(100);
+
+fn permitted(n: usize, k: usize) -> Vec<NodeView> {
+    let permit = Some(ElectionPermit::new(FIRST, Voters));
+    cluster(n, k).iter().map(|it| changed(it, |it| log(it).annotations.election_permit = permit)).collect()
+}
+
+/// The RO after its RW has been silent for this long. Its link is still open.
+fn unleased(ro: &NodeView, silence: Duration) -> NodeView {
+    changed(ro, |ro| (ro.lease_expired, ro.staleness) = (true, Some(silence)))
+}
+
+fn detached(ro: &NodeView) -> NodeView {
+    changed(&unleased(ro, TIMEOUT), |ro| (ro.role, ro.attached) = (NodeRole::Ro, false))
+}
+
+fn watchdog(method: ElectionMethod) -> Watchdog {
+    let mut watchdog = Watchdog::new(id(0), FIRST, stall_timeout(TIMEOUT));
+    watchdog.lease = TIMEOUT / 2;
+    with_elections(watchdog, Some(Elections { timeout: TIMEOUT, method }))
+}
+
+/// The first tick of a minute at which `is_due`, in milliseconds.
+fn first_ms(mut is_due: impl FnMut(Duration) -> bool) -> Option<u128> {
+    (0..600).map(|tick| TICK * tick).find(|now| is_due(*now)).map(|now| now.as_millis())
+}
+
+#[test]
+fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
+    let elect = |nodes: &[NodeView]| promote(Mode::QuorumElection, Some("host1"), &nodes[1..]).err();
+    assert_eq!(elect(&permitted(3, 1)), None);
+    assert_eq!(elect(&cluster(3, 1)), Some(Refusal::NotPermitted));
+    assert_eq!(elect(&permitted(3, 0)), Some(Refusal::NotPermitted));
+
+    // Between the survey and its promise, a voter attaches to an RW that has restarted without the setting.
+    let mut ros = permitted(3, 1).split_off(1);
+    let attempt = plan(Mode::QuorumElection, Some("host1"), &ros).unwrap();
+    ros[1].members.epoch = FIRST.next();
+    assert_eq!(attempt.choose(&promises(&ros)).err(), Some(Refusal::NotPermitted));
+}
+
+#[test]
+fn f25_local_gives_no_permit_and_waits_until_the_last_one_is_withdrawn() {
+    assert_eq!(grant_permit(Some(Voters), FIRST, CommitMode::Local), None);
+    let mut annotations = log(&mut permitted(3, 1)[0]).annotations.clone();
+    let confirmed = [Epoch::NONE, FIRST, FIRST.next()];
+    assert_eq!(confirmed.map(|epoch| voters_may_elect(&annotations, epoch)), [true, true, false]);
+    annotations.election_permit = grant_permit(Some(Etcd), FIRST, CommitMode::Flushed(1));
+    assert!(annotations.election_permit.is_some() && !voters_may_elect(&annotations, FIRST));
+}
+
+#[test]
+fn f26_the_timeout_runs_from_the_last_contact_with_an_rw_that_permits_it() {
+    let suspected_ms = |leased: &NodeView, is_closed: bool| {
+        let mut watchdog = watchdog(Etcd);
+        first_ms(|now| {
+            let own = if now < TIMEOUT / 2 { leased.clone() } else { unleased(leased, now) };
+            let own = changed(&own, |own| own.attached = own.is_leased() || !is_closed);
+            watchdog.must_probe(&own) && watchdog.observe(&own, Probe::Silent, now, now).is_some()
+        })
+    };
+    assert_eq!(suspected_ms(&permitted(3, 1)[1], false), Some(1000));
+    // An RW closes its links before it changes the commit mode, and is then silent for 1.25 leases.
+    assert_eq!(suspected_ms(&permitted(3, 1)[1], true), Some(2700));
+    assert_eq!(suspected_ms(&cluster(3, 1)[1], false), Some(5000));
+}
+
+#[test]
+fn f26_a_brief_silence_at_the_other_voter_starts_no_election() {
+    let nodes = permitted(3, 1);
+    let elects = |silence| {
+        let ros = [unleased(&nodes[1], TIMEOUT * 9), unleased(&nodes[2], silence)];
+        watchdog(Voters).observe_survey(Fault::Unreachable, &ros, TIMEOUT * 9)
+    };
+    assert_eq!([TIMEOUT * 6 / 10, TIMEOUT * 8 / 10].map(elects), [false, true]);
+}
+
+#[test]
+fn f26_an_ended_rw_is_replaced_only_if_the_next_one_could_commit() {
+    let nodes = permitted(3, 2);
+    let elects = |nodes: &[NodeView]| watchdog(Voters).observe_survey(Fault::Ended, nodes, TIMEOUT);
+    let [one, two] = [detached(&nodes[1]), detached(&nodes[2])];
+    assert!(!elects(&[one.clone(), two.clone()]));
+    assert!(elects(&[one, two, changed(&empty(0), |wiped| wiped.id = id(9))]));
+    let nodes = permitted(3, 1);
+    assert!(!elects(&[detached(&nodes[1]), nodes[2].clone()]), "the other RO still follows an RW");
+}
+
+#[test]
+fn f26_voters_replace_a_hung_rw_that_cannot_hand_over() {
+    let nodes = permitted(3, 1);
+    let fault = |method, disk_wait| {
+        let rw = changed(&nodes[0], |rw| (rw.disk_wait, rw.disk_latency) = (disk_wait, Some(TICK)));
+        watchdog(method).observe(&nodes[1], Probe::Responded(&rw), TICK, TICK)
+    };
+    assert_eq!(fault(Voters, TIMEOUT * 10), Some(Fault::DiskHung));
+    assert_eq!([fault(Voters, TIMEOUT * 9), fault(Etcd, TIMEOUT * 10)], [None, None]);
+}
+
+#[test]
+fn f26_an_open_promise_defers_an_election_for_longer_with_each_term() {
+    let elects_ms = |n, promised| {
+        let ros = permitted(n, 2)[1..3].iter().map(detached).collect::<Vec<_>>();
+        let ros = [ros[0].clone(), changed(&ros[1], |ro| ro.promised = promised)];
+        let mut view = VoterView::default();
+        view.observe(&ros[0]);
+        first_ms(|now| !view.defers(&ros, TIMEOUT, now))
+    };
+    assert_eq!(elects_ms(3, Epoch::NONE), Some(0));
+    assert_eq!(elects_ms(3, NEXT_TERM), Some(2000));
+    assert_eq!(elects_ms(3, NEXT_TERM.next_term()), Some(4000));
+    assert_eq!(elects_ms(4, NEXT_TERM), Some(5000), "the silent RO may be the candidate");
+}
+
+#[test]
+fn f26_a_voter_watches_the_latest_rw_or_candidate_that_it_has_found() {
+    let nodes = permitted(3, 1);
+    let own = detached(&nodes[1]);
+    let mut view = VoterView::default();
+    view.observe(&own);
+    assert_eq!(view.incumbent().unwrap().address, "host0");
+    let candidate = changed(&nodes[2], |it| (it.role, it.promised) = (NodeRole::Candidate, NEXT_TERM));
+    for now in [TICK, TIMEOUT * 60] {
+        assert!(view.defers(&[own.clone(), nodes[0].clone(), candidate.clone()], TIMEOUT, now));
+        view.observe(&own);
+        assert_eq!(view.incumbent().map(|it| (&*it.address, it.epoch)), Some(("host2", NEXT_TERM)));
+    }
+    view.observe(&changed(&nodes[1], |own| start_epoch(own, NEXT_TERM.next_term(), 0)));
+    assert_eq!(view.incumbent().unwrap().address, "host0");
+}
+
+#[test]
+fn f27_an_rw_supersedes_only_a_promise_that_lasts_and_backs_off() {
+    let grace = stall_timeout(TIMEOUT);
+    let mut nodes = permitted(3, 1);
+    let mut promises = AbandonedPromises::default();
+    assert!(!promises.must_survey(&nodes[0]));
+    nodes[0].followers = 1;
+    nodes[2] = detached(&nodes[2]);
+    assert!(promises.must_survey(&nodes[0]));
+    assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), None);
+
+    nodes[2].promised = NEXT_TERM;
+    assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), Some(5000));
+    assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), Some(10_000));
+    nodes[0].etcd_failing = true;
+    assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), None);
+}
+
+#[test]
+fn f7_the_last_rw_undoes_a_switchover_that_has_made_no_progress() {
+    let former = changed(&detached(&cluster(3, 1)[0]), |own| own.promised = NEXT_TERM);
+    let retried = changed(&former, |own| own.promised = NEXT_TERM.next_term());
+    let mut comeback = Comeback::default();
+    let recovers = |now| {
+        let own = if now < TIMEOUT * 4 { &former } else { &retried };
+        comeback.decide(own, now).is_some_and(|request| request.mode == Mode::Recovery)
+    };
+    assert_eq!(first_ms(recovers), Some(14_000));
+    assert!(!comeback.is_over(&former) && comeback.is_over(&cluster(3, 1)[1]));
+}
+
+#[test]
+fn f17_an_rw_in_doubt_lends_its_role_and_takes_it_back_once() {
+    let doubter = changed(&detached(&cluster(3, 1)[0]), |own| log(own).doubt = Some(FIRST));
+    let mut comeback = Comeback::default();
+    let request = comeback.decide(&doubter, TICK).unwrap();
+    assert_eq!(request.mode, Mode::Resume);
+    comeback.succeeded(&request, NEXT_TERM);
+    let behind = changed(&doubter, |own| start_epoch(own, NEXT_TERM, 1));
+    assert_eq!(comeback.decide(&behind, TICK), None);
+
+    let caught_up = changed(&behind, |own| {
+        log(own).doubt = None;
+        (own.attached, own.lease_expired) = (true, false);
+    });
+    let moved_on = changed(&caught_up, |own| own.promised = NEXT_TERM.next_term());
+    assert_eq!(comeback.clone().decide(&moved_on, TICK), None);
+    assert_eq!(comeback.decide(&caught_up, TICK).map(|request| request.mode), Some(Mode::Switchover));
+    assert!(comeback.is_over(&caught_up));
+}
+
+#[test]
+fn local_tolerates_no_failover() {
+    let failover = |mode| Quorum::new(members(3), Some(mode)).tolerance(|_| true).failover;
+    assert_eq!([CommitMode::Local, CommitMode::Flushed(1)].map(failover), [0, 1]);
+}
