@@ -1,11 +1,15 @@
-//! Restarts, memory and the cost of a checkpoint with 1 GiB of data, and automatic failover.
+//! Restarts, memory and the cost of a checkpoint with 1 GiB of data; automatic failover and switchovers.
 
 mod applications;
 mod data;
+mod elections;
 mod fabric;
 mod failover;
+mod network;
+mod overload;
 mod restarts;
 mod resume;
+mod switchover;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -13,16 +17,15 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use self::elections::{WITH_ETCD, WITHOUT_ETCD};
+use self::network::PrivateNetwork;
 pub(crate) use self::restarts::restart;
-use crate::engine::Run;
+use crate::engine::{Run, seconds};
 use crate::report::{self, Column, Column::*, Table};
-use crate::results::{Figure::*, MIB, WRITE_RATE};
+use crate::results::{Figure::*, MIB, Row, WRITE_RATE};
 use crate::servers::programs_dir;
 use crate::targets::{Target, at_least, at_most};
 use crate::{Result, raw, soft_roce};
-
-/// How long a cluster must keep its RW on a saturated host.
-const CPU_LOAD: Duration = Duration::from_secs(20 * 60);
 
 /// Measures restarts, automatic failover, memory and the cost of a checkpoint, with 1 GiB of data
 #[derive(clap::Args)]
@@ -39,13 +42,16 @@ pub(crate) struct Args {
     /// The faults to inject, comma-separated [default: all]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<failover::Fault>,
-    /// An interpreter that can import `headwater`, for the part `clients`
+    /// An interpreter that can import `headwater`, for the parts `clients` and `elections`
     #[arg(long, value_name = "FILE")]
     python: Option<PathBuf>,
+    /// Duration of the part `cpu-load`
+    #[arg(long, default_value = "1200", value_parser = seconds)]
+    seconds: Duration,
     /// File for the raw results, one JSON object per line; it is overwritten
     #[arg(long, value_name = "FILE", default_value = "target/measure-recovery.jsonl")]
     raw: PathBuf,
-    /// Set by the runner itself, when it runs in the soft-RoCE machine
+    /// Set by the runner itself, when it runs in the soft-RoCE machine or in a private network
     #[arg(long, hide = true)]
     guest: bool,
 }
@@ -58,11 +64,18 @@ enum Part {
     Failover,
     /// How soon clients with default options follow a new RW; runs only on request
     Clients,
-    /// Twenty minutes beside busy threads, which must cause no failover; runs only on request
+    /// The outage and the failed calls after the RW's host is lost, with `election_timeout`; runs only on request
+    Elections,
+    /// The pause of a switchover with a million shards and with none; runs only on request
+    Switchover,
+    /// Saturated CPU and disk, packet loss and a flapping RO, which must cause no election; runs only on request
     CpuLoad,
     /// A switch from tcp to verbs, and a failover while RoCE packets are dropped, on soft-RoCE; runs only on request
     Fabric,
 }
+
+const ETCD_OUTAGE: &str = "/etcd/pause_s";
+const HOST_LOSSES: &str = "with(out)? etcd";
 
 const COLUMNS: &[Column] = &[
     Median("writes/s", Field(WRITE_RATE)),
@@ -74,6 +87,11 @@ const COLUMNS: &[Column] = &[
     Range("RW to first write, s", Field("/rw_s")),
     Range("RO to first strong read, s", Field("/ro_s")),
     Range("longest time without an acknowledged write, s", Field("/outage_s")),
+    Range("the same for etcd, s", Field(ETCD_OUTAGE)),
+    Range("without_rw_ms, in s", Field("/reported_s")),
+    Range("without_rw_ms / measured", Per("/reported_s", "/outage_s")),
+    Max("most failed calls", Computed(failed_calls)),
+    Max("elections", Field("/elections")),
     Range("longest pause of commits, s", Field("/commit_pause_s")),
     Range("longest pause of strong reads, s", Field("/read_pause_s")),
     Range("Rust, s", Field("/rust_s")),
@@ -87,7 +105,10 @@ const TABLES: &[Table] = &[
     Table("Memory after the writes", "memory", &[COLUMNS]),
     Table("What a restart reads", "recovered", &[COLUMNS]),
     Table("Restarts", "restart", &[COLUMNS]),
-    Table("Faults", "fault|CPU load", &[COLUMNS]),
+    Table("Faults", "fault", &[COLUMNS]),
+    Table("The RW's host is lost", HOST_LOSSES, &[COLUMNS]),
+    Table("Switchovers with one node down", "switchover", &[COLUMNS]),
+    Table("An overloaded host", "overload", &[COLUMNS]),
     Table("From the new RW's first write until a client resumes", "clients", &[COLUMNS]),
     Table("On soft-RoCE", "switch|failover to tcp", &[COLUMNS]),
 ];
@@ -102,6 +123,20 @@ const TARGETS: &[Target] = &[
     at_most(0.5, "RO restart / baseline").on("restart", "this build", Ratio("/ro_s", "baseline")),
     at_most(2.0, "outage after the RW is killed, s").on("fault", "RwKilled", Field("/outage_s")),
     at_most(8.0, "outage after any single fault, s").on("fault", "", Field("/outage_s")),
+    at_most(2.0, "outage without etcd, s").on(WITHOUT_ETCD, "", Field("/outage_s")),
+    at_most(1.25, "outage without etcd / etcd's own").on(WITHOUT_ETCD, "", Per("/outage_s", ETCD_OUTAGE)),
+    at_most(1.5, "outage with etcd - etcd's own, s").on(
+        WITH_ETCD,
+        "",
+        Computed(|row| row.get("/outage_s") - row.get(ETCD_OUTAGE)),
+    ),
+    at_most(0.0, "failed calls").on(HOST_LOSSES, "", Computed(failed_calls)).in_every_round(),
+    at_most(1.5, "switchover: a million shards / none").on(
+        "switchover",
+        switchover::FULL,
+        Ratio("/outage_s", switchover::EMPTY),
+    ),
+    at_most(0.0, "elections").on("overload", "", Field("/elections")),
     at_most(1.0, "Rust resumes, s").on("clients", "", Field("/rust_s")).in_every_round(),
     at_most(1.0, "Python resumes, s").on("clients", "", Field("/python_s")).in_every_round(),
     at_most(1.0, "HTTP resumes, s").on("clients", "", Field("/http_s")).in_every_round(),
@@ -123,9 +158,22 @@ const TARGETS: &[Target] = &[
     ),
 ];
 
-pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw, guest }: &Args) -> Result {
-    if python.is_some() && *only != Some(Part::Clients) {
-        return Err("--python needs --only clients".into());
+/// The sum over the clients that ran.
+fn failed_calls(row: Row<'_>) -> f64 {
+    let counts = ["writer", "rust", "http", "python"].map(|client| row.get(&format!("/{client}/errors")));
+    counts.into_iter().filter(|count| !count.is_nan()).reduce(|sum, count| sum + count).unwrap_or(f64::NAN)
+}
+
+pub(crate) fn main(Args { rounds, baseline, only, faults, python, seconds, raw, guest }: &Args) -> Result {
+    let has_clients = matches!(only, Some(Part::Clients | Part::Elections));
+    if python.is_some() && !has_clients {
+        return Err("--python needs --only clients or --only elections".into());
+    }
+    let needs_network = matches!(only, Some(Part::Elections | Part::CpuLoad));
+    let network = needs_network.then(|| PrivateNetwork::enter(*guest)).transpose()?;
+    let network = || network.as_ref().expect("this part has a private network");
+    if python.is_none() && has_clients {
+        println!("Python skipped: pass --python");
     }
     let results = Run::new(raw, raw::plain)?.execute(None, async |run| {
         if matches!(only, None | Some(Part::Restart)) {
@@ -135,7 +183,11 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, raw, guest }: 
         match only {
             None | Some(Part::Failover) => failover::measure(run, faults, rounds.get()).await,
             Some(Part::Clients) => resume::measure(run, python.as_deref(), rounds.get()).await,
-            Some(Part::CpuLoad) => failover::survive_cpu_load(run, CPU_LOAD).await,
+            Some(Part::Elections) => {
+                elections::measure(run, network(), python.as_deref(), rounds.get()).await
+            }
+            Some(Part::Switchover) => switchover::measure(run, rounds.get()).await,
+            Some(Part::CpuLoad) => overload::measure(run, network(), *seconds).await,
             Some(Part::Fabric) if *guest => fabric::measure(run, rounds.get()).await,
             Some(Part::Fabric) => {
                 let command = ["measure-recovery", &rounds.to_string(), "--only", "fabric", "--guest"];

@@ -1,8 +1,7 @@
-//! How long a single fault interrupts the writes of three nodes with etcd, and whether CPU load causes a failover.
+//! How long a single fault interrupts the writes of three nodes with etcd.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, io};
 
 use benches::shard;
 use benches::system::{Headwater, Route};
@@ -12,7 +11,6 @@ use headwater_client::Cas;
 use headwater_harness::cluster::PATIENCE;
 use headwater_harness::proxy::{Mode, Proxy};
 use headwater_harness::small_disk::SmallDisk;
-use headwater_protocol::status::Role;
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
 use serde_json::{Value, json};
@@ -20,7 +18,6 @@ use tokio::time::sleep;
 
 use crate::Result;
 use crate::engine::{Run, case, selected};
-use crate::results::Sample;
 use crate::servers::cluster;
 
 /// The timeout of each request. It bounds what a silent node adds to the result.
@@ -29,8 +26,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 const PACE: Duration = Duration::from_millis(10);
 /// How long a fault that needs no failover is observed: beyond the default `etcd_ttl`.
 const OBSERVATION: Duration = Duration::from_secs(8);
-/// Busy threads per core.
-const HOGS_PER_CORE: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Fault {
@@ -55,32 +50,17 @@ pub(super) async fn measure(run: &mut Run, faults: &[Fault], rounds: usize) -> R
     run.rounds(&cases, async |&fault, round| outage(fault, round).await).await
 }
 
-/// Writes for `duration` beside busy threads. Fails unless the RW keeps its epoch.
-pub(super) async fn survive_cpu_load(run: &mut Run, duration: Duration) -> Result {
-    static IS_OVER: AtomicBool = AtomicBool::new(false);
-    let etcd = Etcd::start().await;
-    let cluster = launch(cluster(2, "shm")?, &etcd, "flushed 1", 0).await?;
-    let hogs = HOGS_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
-    for _ in 0..hogs {
-        thread::spawn(|| {
-            while !IS_OVER.load(Ordering::Relaxed) {
-                std::hint::spin_loop()
-            }
-        });
-    }
-    let (epoch, began) = (cluster.node(0).status().await.epoch, Instant::now());
-    let gap = longest_gap(&cluster, Bytes::from_static(b"entry"), |_| began.elapsed() >= duration).await;
-    IS_OVER.store(true, Ordering::Relaxed);
-    let after = cluster.node(0).status().await;
-    if (after.role, after.epoch) != (Role::Rw, epoch) {
-        return Err(format!("{hogs} busy threads caused a failover, with an outage of {gap:.2?}").into());
-    }
-    let name = format!("{hogs} busy threads, no failover");
-    run.record(Sample::new("CPU load", &name, 0, json!({ "outage_s": gap.as_secs_f64() })))
+pub(super) async fn launch(cluster: Headwater, etcd: &Etcd, commit: &str, round: usize) -> Result<Headwater> {
+    launch_as_configured(cluster.set("etcd", etcd.endpoint()), commit, round).await
 }
 
-pub(super) async fn launch(cluster: Headwater, etcd: &Etcd, commit: &str, round: usize) -> Result<Headwater> {
-    let cluster = cluster.set("etcd", etcd.endpoint()).set("commit", commit).launch().await?;
+/// Starts three nodes, and returns once all count toward the commit quorum and writes have run for a second.
+pub(super) async fn launch_as_configured(
+    cluster: Headwater,
+    commit: &str,
+    round: usize,
+) -> Result<Headwater> {
+    let cluster = cluster.set("commit", commit).launch().await?;
     for node in cluster.ros().chain([cluster.rw()]) {
         node.until("all members count", |s| s.members.nodes.iter().filter(|m| m.counts).count() == 3).await;
     }
@@ -88,6 +68,11 @@ pub(super) async fn launch(cluster: Headwater, etcd: &Etcd, commit: &str, round:
     let (began, warm_up) = (Instant::now(), Duration::from_millis(1000 + 100 * round as u64 % 500));
     longest_gap(&cluster, Bytes::from_static(b"before"), |_| began.elapsed() >= warm_up).await;
     Ok(cluster)
+}
+
+/// Each node's log, for the raw results. The timestamps show where an outage's time goes.
+pub(super) fn logs(cluster: &Headwater) -> Vec<String> {
+    cluster.nodes().iter().map(|member| member.node.log()).collect()
 }
 
 /// Injects a fault into a new cluster.

@@ -10,7 +10,7 @@ use headwater_tests::etcd::Etcd;
 use serde_json::{Map, Value};
 use tokio::time::{sleep, timeout};
 
-use super::applications::Application;
+use super::applications::{Application, addresses};
 use super::failover::launch;
 use crate::Result;
 use crate::engine::{Run, case};
@@ -27,9 +27,6 @@ enum Event {
 }
 
 pub(super) async fn measure(run: &mut Run, python: Option<&Path>, rounds: usize) -> Result {
-    if python.is_none() {
-        println!("Python skipped: pass --python");
-    }
     let cases = [Event::Switchover, Event::Kill, Event::Freeze]
         .map(|event| case("clients", format!("{event:?}"), rounds, event));
     run.rounds(&cases, async |&event, round| {
@@ -53,7 +50,7 @@ async fn delays(
     let cluster = cluster(2, "tcp")?.set(if forwards { "pg-forward-writes" } else { "http-api" }, "on");
     let mut cluster = launch(cluster, &etcd, "flushed 1", round).await?;
     let members = || cluster.nodes().iter();
-    let nodes = Vec::from_iter(members().map(|member| member.node.address().to_owned()));
+    let nodes = addresses(&cluster);
     // Nothing can end a SQL session on a frozen node.
     let sql =
         members().skip(usize::from(event == Event::Freeze)).filter_map(|member| member.listeners.pg.clone());
