@@ -218,7 +218,9 @@ impl Rw {
         health.clock_jump = self.wal.clock_jump();
         self.wal.dir().health().report(&mut health);
         // A host may run a member of etcd as well. An RW that has lost both etcd and a member steps down.
-        if let Some((tolerance, etcd)) = report.tolerance.as_mut().zip(health.etcd_members.as_ref()) {
+        // An etcd of one member is taken to run on a host of its own.
+        let etcd = health.etcd_members.as_ref().filter(|etcd| etcd.total > 1 || etcd.down > 0);
+        if let Some((tolerance, etcd)) = report.tolerance.as_mut().zip(etcd) {
             tolerance.writes = tolerance.writes.min(etcd.tolerance());
             tolerance.failover = tolerance.failover.min(etcd.tolerance());
         }

@@ -74,6 +74,8 @@ enum Outcome {
         at_once: bool,
     },
     Taken(Holder),
+    /// The key is missing, and this holder may not restore it.
+    Missing,
 }
 
 /// Why the lease ends.
@@ -153,6 +155,7 @@ impl KeepAlive {
                 Some(renewal) = renewals.next() => match self.apply(renewal).await {
                     Ok(Outcome::Renewed) => backoff.reset(),
                     Ok(Outcome::Taken(by)) => return End::Taken(by),
+                    Ok(Outcome::Missing) => return End::Expired,
                     Ok(Outcome::Restored { at_once }) => {
                         renewals.clear();
                         next = Instant::now() + if at_once { Duration::ZERO } else { backoff.delay() };
@@ -180,6 +183,7 @@ impl KeepAlive {
                 Ok(Outcome::Renewed)
             }
             None if has_key => Ok(Outcome::Expiring),
+            _ if !self.coordinator.restores_key => Ok(Outcome::Missing),
             // No node has the key, although the lease has not expired locally. So etcd has lost it.
             _ => {
                 if sent.is_none() {

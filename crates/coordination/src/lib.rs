@@ -88,7 +88,7 @@ pub use crate::compat::Reign;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::census::count_etcd_members;
-    pub use crate::preemption::{Fencing, awaits_only_holder, replace_unfenced};
+    pub use crate::preemption::{Fencing, allow_unfenced_preemption, awaits_only_holder, replace_unfenced};
 }
 
 /// The default TTL. etcd renews no lease while it elects its own leader, which by default takes up to 2 s per
@@ -110,6 +110,8 @@ pub struct Coordinator {
     /// The latest snapshot's conflict with another cluster of this name.
     conflict: Arc<Mutex<Option<&'static str>>>,
     ttl: Duration,
+    /// Whether a holder that finds the leader key missing writes it again.
+    restores_key: bool,
 }
 
 impl Coordinator {
@@ -151,6 +153,7 @@ impl Coordinator {
             membership: None,
             conflict: Arc::default(),
             ttl,
+            restores_key: true,
         })
     }
 

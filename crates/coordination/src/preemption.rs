@@ -67,6 +67,12 @@ pub async fn replace_unfenced(
     coordinator.take_unfenced(candidate, Some(holding)).await
 }
 
+/// Prepares `coordinator` for being preempted by [`replace_unfenced`]. Its successor may then have served while its lease was
+/// valid, so a missing key ends that lease instead of being restored.
+pub fn allow_unfenced_preemption(coordinator: Coordinator) -> Coordinator {
+    Coordinator { restores_key: false, ..coordinator }
+}
+
 /// Whether preempting `holding` waits for its holder, and for no earlier one.
 pub fn awaits_only_holder(holding: &Holding) -> bool {
     holding.unfenced == [holding.lease]

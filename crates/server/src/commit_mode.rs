@@ -24,7 +24,7 @@ pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError
         config.ro.commit_setting.or(implied_setting(&list)),
     );
     // F25. Only a running RW can know that its voters have stopped electing, so this change takes the command.
-    let is_unsafe = own.mode == CommitMode::Local && voters_may_elect(&list.annotations, Epoch::NONE);
+    let is_unsafe = own.mode == CommitMode::Local && voters_may_elect(&list, Epoch::NONE);
     Ok(stored.filter(|stored| is_unsafe && *stored != own.mode).map_or(own, EpochMode::pinned))
 }
 

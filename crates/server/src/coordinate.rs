@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 pub(crate) use headwater_coordination::Affiliation;
-use headwater_coordination::internal::count_etcd_members;
+use headwater_coordination::internal::{allow_unfenced_preemption, count_etcd_members};
 use headwater_coordination::{
     Coordinator, DEFAULT_TTL, Error, Holder, Holding, Leadership, Member, NotAcquired, Security,
 };
@@ -69,7 +69,10 @@ impl Coordination {
         let connect =
             Coordinator::connect_with(&endpoints, &config.common.cluster, config.etcd_ttl, security(config));
         let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
-        let coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
+        let mut coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
+        if config.elections().is_some() {
+            coordinator = allow_unfenced_preemption(coordinator);
+        }
         coordinator.set_affiliation(Affiliation::Joining);
         let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
         let drill_guard = Arc::new(DrillGuard::new(coordinator.clone(), host, may_be_in_drill));

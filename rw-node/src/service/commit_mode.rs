@@ -31,7 +31,7 @@ impl Rw {
             return self.annotate(|annotations| annotations.commit_pinned = true, deadline).await;
         }
         let confirmed = if self.committer.is_confirmed() { self.wal.epoch() } else { Epoch::NONE };
-        if mode == CommitMode::Local && voters_may_elect(&list.annotations, confirmed) {
+        if mode == CommitMode::Local && voters_may_elect(&list, confirmed) {
             return Err(refused(
                 "with `local`, voters that miss the change could elect a second RW; first restart the RW without \
                  `election_timeout`, and wait until it serves",

@@ -1,7 +1,8 @@
 //! Taking the key from its holder.
 
 use futures_util::FutureExt;
-use headwater_coordination::{Coordinator, Holding, Leadership, NotAcquired};
+use headwater_coordination::internal::{allow_unfenced_preemption, awaits_only_holder, replace_unfenced};
+use headwater_coordination::{Coordinator, Error, Holding, Leadership, NotAcquired};
 use headwater_protocol::status::{ElectionFloor, LogPosition};
 use headwater_protocol::{Epoch, Lsn};
 use headwater_tests::cluster::{PATIENCE, eventually};
@@ -9,7 +10,7 @@ use headwater_tests::proxy::{Mode, Proxy};
 use tokio::time::timeout;
 
 use crate::etcd::{Etcd, get, holder};
-use crate::{LONG, acquire, candidate, coordinator, renewed};
+use crate::{LONG, acquire, candidate, coordinator, lost, renewed};
 
 async fn serve(coordinator: &Coordinator, name: &str, epoch: u64) -> Leadership {
     let lease = acquire(coordinator, name, epoch).await;
@@ -92,4 +93,26 @@ async fn f22_a_preemptor_gets_every_floor_that_was_recorded() {
         a.set_floor(ElectionFloor::new(late, false)).await.expect_err("the key is taken");
         b.resign().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_holder_that_was_not_awaited_neither_records_an_epoch_nor_restores_the_key() {
+    let etcd = Etcd::start().await;
+    let proxy = Proxy::start(etcd.endpoint()).await;
+    let ttl = PATIENCE * 4;
+    let a = serve(&allow_unfenced_preemption(coordinator(&[proxy.address()], ttl).await), "a", 1).await;
+    let others = coordinator(&[etcd.endpoint()], ttl).await;
+    proxy.set(Mode::Held);
+    let preempted = holding(&others).await;
+    assert!(awaits_only_holder(&preempted));
+    let (b, _fencing) = replace_unfenced(&others, &preempted, candidate("b", 2)).await.unwrap();
+    assert!(a.holds() && !awaits_only_holder(&holding(&others).await));
+
+    // The key passes to the candidate by being released.
+    b.resign().await.unwrap();
+    proxy.set(Mode::Open);
+    assert!(matches!(a.set_epoch(Epoch::new(3)).await, Err(Error::Over)));
+    lost(&a).await;
+    assert_eq!(holder(&etcd, "rw").await, None);
+    assert_eq!(holder(&etcd, "reign").await, Some(candidate("b", 2)));
 }

@@ -5,8 +5,9 @@
 
 use headwater_protocol::CommitMode;
 use headwater_protocol::Epoch;
-use headwater_protocol::annotations::Annotations;
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::internal::{ElectionMethod, ElectionPermit};
+use headwater_protocol::replication::Members;
 
 use crate::NodeView;
 use crate::quorum::Quorum;
@@ -28,9 +29,10 @@ pub fn permitted_method<'a>(nodes: impl Iterator<Item = &'a NodeView> + Clone) -
     quorum.fences().then_some(permit.method)
 }
 
-/// Whether voters that miss a change to `local` could elect a second RW. `confirmed` is the latest epoch whose list a
-/// commit quorum is known to have stored.
-pub fn voters_may_elect(annotations: &Annotations, confirmed: Epoch) -> bool {
-    let permit = annotations.election_permit;
-    permit.is_some_and(|permit| permit.method == ElectionMethod::Voters && permit.epoch >= confirmed)
+/// Whether members of the stored `list` that miss a change to `local` could elect a second RW. `confirmed` is the latest epoch
+/// whose list a commit quorum is known to have stored.
+pub fn voters_may_elect(list: &WithFormats<Members>, confirmed: Epoch) -> bool {
+    let is_in_force =
+        |permit: ElectionPermit| permit.method == ElectionMethod::Voters && permit.epoch >= confirmed;
+    list.value.nodes.len() > 1 && list.annotations.election_permit.is_some_and(is_in_force)
 }

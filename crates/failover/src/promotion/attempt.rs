@@ -4,6 +4,7 @@ use std::iter;
 use std::time::Duration;
 
 use headwater_protocol::annotations::Annotations;
+use headwater_protocol::internal::ElectionMethod;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, LastRecord};
@@ -52,6 +53,8 @@ pub struct Attempt {
     term_owner: Option<Member>,
     unfit: Vec<String>,
     etcd: Option<Evidence>,
+    /// Only the holder of the leader key passes [`Request::after`].
+    has_leader_key: bool,
 }
 
 impl Attempt {
@@ -78,7 +81,9 @@ impl Attempt {
         };
         let (pledge, unfit) = (Pledge { epoch: request.after, by: id }, request.unfit.clone());
         let etcd = request.floor.map(|floor| Evidence { floor, latest: request.after });
-        let mut attempt = Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit, etcd };
+        let has_leader_key = request.after != Epoch::NONE;
+        let mut attempt =
+            Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit, etcd, has_leader_key };
         attempt.check_permit(&[])?;
         attempt.advance_term();
         attempt.check_feasible()?;
@@ -188,7 +193,9 @@ impl Attempt {
     /// F25. The `promises` matter, because a voter can have followed another epoch since the survey.
     fn check_permit(&self, promises: &[Promise]) -> Result<(), Refusal> {
         let nodes = self.survey.nodes.iter().chain(promises.iter().map(|promise| &promise.node));
-        if self.mode == Mode::QuorumElection && permitted_method(nodes).is_none() {
+        // An RW that uses etcd can change to `local` unnoticed, and only the key's holder learns its floor (F22).
+        let is_permitted = |method| method == ElectionMethod::Voters || self.has_leader_key;
+        if self.mode == Mode::QuorumElection && !permitted_method(nodes).is_some_and(is_permitted) {
             return Err(Refusal::NotPermitted);
         }
         Ok(())

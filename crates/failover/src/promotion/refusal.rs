@@ -121,7 +121,7 @@ pub enum Refusal {
     },
     /// A quorum alone may not fence the last RW (F25).
     #[error(
-        "the last RW did not have `election_timeout`, or its commit mode was `local`. Start it, or run `headwater promote`"
+        "the last RW lacked `election_timeout`, used etcd or had the commit mode `local`. Start it, or run `headwater promote`"
     )]
     NotPermitted,
 }

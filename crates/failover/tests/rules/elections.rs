@@ -7,9 +7,10 @@ use headwater_failover::internal::{
     AbandonedPromises, Comeback, Elections, VoterView, grant_permit, stall_timeout, voters_may_elect,
     with_elections,
 };
-use headwater_failover::promotion::{Mode, Refusal};
+use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::formats::WithFormats;
 use headwater_protocol::internal::ElectionMethod::{self, Etcd, Voters};
 use headwater_protocol::internal::ElectionPermit;
 use headwater_protocol::{CommitMode, Epoch};
@@ -53,6 +54,15 @@ fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
     assert_eq!(elect(&cluster(3, 1)), Some(Refusal::NotPermitted));
     assert_eq!(elect(&permitted(3, 0)), Some(Refusal::NotPermitted));
 
+    let with_etcd = |ro: &NodeView| {
+        changed(ro, |ro| log(ro).annotations.election_permit = Some(ElectionPermit::new(FIRST, Etcd)))
+    };
+    let ros = Vec::from_iter(permitted(3, 1)[1..].iter().map(with_etcd));
+    let refusal = |after| {
+        Attempt::plan(&Request::new(Mode::QuorumElection, None, after), Survey::new(ros.clone()), id(9)).err()
+    };
+    assert_eq!([Epoch::NONE, FIRST].map(refusal), [Some(Refusal::NotPermitted), None]);
+
     // Between the survey and its promise, a voter attaches to an RW that has restarted without the setting.
     let mut ros = permitted(3, 1).split_off(1);
     let attempt = plan(Mode::QuorumElection, Some("host1"), &ros).unwrap();
@@ -63,11 +73,14 @@ fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
 #[test]
 fn f25_local_gives_no_permit_and_waits_until_the_last_one_is_withdrawn() {
     assert_eq!(grant_permit(Some(Voters), FIRST, CommitMode::Local), None);
-    let mut annotations = log(&mut permitted(3, 1)[0]).annotations.clone();
+    let may_elect = |n, method, confirmed| {
+        let mut list = WithFormats::from(members(n));
+        list.annotations.election_permit = grant_permit(Some(method), FIRST, CommitMode::Flushed(1));
+        voters_may_elect(&list, confirmed)
+    };
     let confirmed = [Epoch::NONE, FIRST, FIRST.next()];
-    assert_eq!(confirmed.map(|epoch| voters_may_elect(&annotations, epoch)), [true, true, false]);
-    annotations.election_permit = grant_permit(Some(Etcd), FIRST, CommitMode::Flushed(1));
-    assert!(annotations.election_permit.is_some() && !voters_may_elect(&annotations, FIRST));
+    assert_eq!(confirmed.map(|epoch| may_elect(3, Voters, epoch)), [true, true, false]);
+    assert!(!may_elect(3, Etcd, FIRST) && !may_elect(1, Voters, FIRST));
 }
 
 #[test]
