@@ -20,7 +20,8 @@ def main : List String → IO UInt32
     let env ← importModules (modules.map ({ module := · })) {}
     let names := (env.header.moduleNames.zip env.header.moduleData).flatMap fun (module, data) =>
       if module ∈ modules then data.constNames else #[]
-    for required in [`Headwater.Reads.linearizable, `Headwater.Failover.no_lost_writes] do
+    for required in [`Headwater.Reads.linearizable, `Headwater.Failover.no_lost_writes,
+        `Headwater.Failover.Leases.leases_expired] do
       unless required ∈ names do throw (.userError s!"the theorem {required} is missing")
     let (found, _) ← (names.flatMapM auditErrors).toIO { fileName := "", fileMap := default } { env }
     found.forM IO.eprintln
