@@ -49,6 +49,7 @@ data:
     users = "/run/headwater/users.toml"
     # An acknowledged write is on two volumes, so a failover keeps it.
     commit = "flushed 1"
+    election_timeout = "1s"
     etcd = "headwater-etcd-0.headwater-etcd:2379,headwater-etcd-1.headwater-etcd:2379,headwater-etcd-2.headwater-etcd:2379"
 ---
 apiVersion: policy/v1

@@ -301,8 +301,8 @@ groups:
         labels: { severity: page }
         annotations:
           problem: failover-impossible
-          summary: '{{ $labels.instance }}: Too few members for a failover'
-          description: Start the absent members. Remove those that are gone for good with `headwater forget`.
+          summary: '{{ $labels.instance }}: No failover is possible'
+          description: Start the absent members, or remove them with `headwater forget`. The detail names any other cause.
           runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaDoesNotCount

@@ -19,6 +19,7 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
+use headwater_replica::internal::Contact;
 use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_storage::Storage;
 use headwater_wal::internal::doubt_limit;
@@ -168,6 +169,7 @@ impl State {
     /// Persists `members` if it is newer than the stored list. The follower finds the next RW through it (E5), and a
     /// promotion derives its quorum from it (E4).
     pub(crate) fn learn_members(&self, members: WithFormats<Members>) -> Result<(), FileError> {
+        Contact::of(&self.replica).note();
         let _writing = self.members_write.lock();
         let (version, known) = (members.value.version(), self.seeds.lock().members().version());
         // The same list may have come without its extensions, with a checkpoint or a promotion. This node may also have
@@ -193,6 +195,7 @@ impl State {
         annotations: &Annotations,
     ) -> Result<(), FileError> {
         let Some(dir) = &self.dir else { return Ok(()) };
+        Contact::of(&self.replica).note();
         let _writing = self.members_write.lock();
         let known = self.seeds.lock().members().clone();
         let stored = self.stored_members();
@@ -217,6 +220,7 @@ impl State {
         commit: CommitMode,
         members: WithFormats<Members>,
     ) -> Result<(), FileError> {
+        Contact::of(&self.replica).note();
         if stores_list_first(self.link_info.lock().commit, commit, &members.value) {
             self.learn_members(members).and_then(|()| self.learn_commit(commit))
         } else {
@@ -273,6 +277,9 @@ impl State {
         status.commit_setting = self.commit_setting;
         let members = self.seeds.lock().members().clone();
         status.promotion_quorum = Some(Quorum::new(members, self.link_info.lock().commit).promises_min());
+        // Read last, so that it covers the member list and the commit mode in this status.
+        let silence = self.current().is_none().then(|| Contact::of(&self.replica).silence());
+        status.silence_ms = silence.map(|silence| silence.as_millis() as u64);
         status
     }
 

@@ -204,6 +204,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
         let mut order = WithFormats::from(order);
         order.annotations = choice.annotations(pledge.epoch);
+        order.waited_ms = choice.waited_ms;
         match execute(self.context.plane, &choice.candidate.node.address, order, PERSIST_TIMEOUT).await {
             Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
             _ => Ok(choice),

@@ -57,10 +57,12 @@ const JUDGING_PART: u32 = 30;
 
 /// Starts a cluster, injects faults, and verifies the clients' history.
 pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
-    if args.etcd && args.commit.replicas() == 0 {
-        let why =
-            "--etcd on needs a commit mode that waits for an RO: with local, an election can lose writes";
-        return Err(Failure::Usage(why.into()));
+    if (args.etcd || args.election_timeout.is_some()) && args.commit.replicas() == 0 {
+        let flag = if args.etcd { "--etcd on" } else { "--election-timeout" };
+        let why = format!(
+            "{flag} needs a commit mode that waits for an RO: with local, an election can lose writes"
+        );
+        return Err(Failure::Usage(why));
     }
     let mut signals = Signals::listen()?;
     for program in ["rw-node", "ro-node"] {
@@ -80,7 +82,8 @@ pub(crate) async fn run(out: Output, args: ChaosArgs) -> Result<Exit, Failure> {
     chaos.check_only()?;
     let options = [(args.read_lease, ", read leases on"), (args.etcd, ", etcd on"), (args.tls, ", TLS on")];
     let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, text)| *text).collect();
-    chaos.say(format!("seed {seed}, commit mode {}{options}", args.commit));
+    let timeout = args.election_timeout.map(|timeout| format!(", election timeout {timeout:?}"));
+    chaos.say(format!("seed {seed}, commit mode {}{options}{}", args.commit, timeout.unwrap_or_default()));
     let judged = tokio::select! {
         judged = chaos.exercise_and_judge(&args) => Some(judged),
         () = signals.next() => None,
@@ -289,7 +292,7 @@ impl Chaos {
 
     /// Counts the new epochs in the RW's log. If the RW does not respond, the next call counts them.
     async fn count_elections(&mut self, rw: usize) {
-        if !self.report.etcd {
+        if !self.has_elections() {
             return;
         }
         let Ok(connection) = self.cluster.nodes[rw].open(PATIENCE).await else { return };
@@ -375,7 +378,7 @@ mod tests {
         let mut chaos = chaos(&[], dir.path()).await;
         assert!(!chaos.possible().into_iter().any(Fault::checks_liveness));
         assert_eq!(chaos.obstacle(Fault::PartialPartition), None);
-        assert_eq!(chaos.obstacle(Fault::DeadRw).unwrap(), "needs --etcd on");
+        assert_eq!(chaos.obstacle(Fault::DeadRw).unwrap(), "needs --etcd on or --election-timeout");
         chaos.report.etcd = true;
         chaos.commit = CommitMode::Received(2);
         assert!(chaos.possible().contains(&Fault::DeadRw));
@@ -383,6 +386,19 @@ mod tests {
         chaos.commit = CommitMode::Flushed(3);
         assert!(chaos.obstacle(Fault::DeadRw).unwrap().contains("at most 2 ROs"));
         assert!(chaos.possible().contains(&Fault::EtcdDown));
+    }
+
+    #[tokio::test]
+    async fn an_election_timeout_adds_every_liveness_fault_but_those_of_etcd() {
+        let dir = tempfile::tempdir().unwrap();
+        let args = args("--election-timeout 1s --commit flushed:1");
+        let mut chaos = Chaos::new(Output::new(true), &args, 7, dir.path()).await.unwrap();
+        let without_etcd = chaos.possible();
+        assert!(without_etcd.contains(&Fault::FrozenRw));
+        chaos.report.etcd = true;
+        let mut only_with_etcd = chaos.possible();
+        only_with_etcd.retain(|fault| !without_etcd.contains(fault));
+        assert_eq!(only_with_etcd, [Fault::RwWithoutEtcd, Fault::EtcdDown]);
     }
 
     #[tokio::test]

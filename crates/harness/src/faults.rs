@@ -30,8 +30,8 @@ use crate::health::Unhealthy;
 
 /// What the fault engine needs from a cluster of real or simulated processes.
 pub trait FaultTestbed: Testbed {
-    /// Whether the cluster fails over automatically.
-    fn has_etcd(&self) -> bool;
+    /// Whether the cluster fails over automatically, through etcd or after `election_timeout`.
+    fn has_elections(&self) -> bool;
 
     /// Breaks the link from one node to another, until [`FaultTestbed::repair`].
     fn break_link(&mut self, from: usize, to: usize, link: Link);

@@ -46,7 +46,8 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         if let Some(tolerance) = &status.tolerance {
             let help = "Further members that can fail while enough remain to commit.";
             text.gauge("headwater_write_tolerance", help, tolerance.writes as f64);
-            let help = "Further members that can fail while enough remain for a promotion that loses no write.";
+            let help =
+                "Further members that can fail while enough remain for a promotion that loses no write.";
             text.gauge("headwater_failover_tolerance", help, tolerance.failover as f64);
         }
         if let Some(retention) = &status.retention {

@@ -73,18 +73,22 @@ pub struct WithFormats<T> {
     /// With an RO's replication position: the last write that it has applied, if any (F23).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_write: Option<LogPosition>,
+    /// With a promotion: the part of the lease wait that has already passed (E3).
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waited_ms: Option<u64>,
 }
 
 impl<T> WithFormats<T> {
     /// Adds `formats` to `value`, which must serialize as an object.
     pub fn new(value: T, formats: Formats) -> WithFormats<T> {
-        WithFormats { value, formats, annotations: Annotations::default(), last_write: None }
+        WithFormats { value, formats, annotations: Annotations::default(), last_write: None, waited_ms: None }
     }
 
     /// Another object with the same extensions.
     pub fn with<U>(&self, value: U) -> WithFormats<U> {
         let (formats, annotations) = (self.formats.clone(), self.annotations.clone());
-        WithFormats { value, formats, annotations, last_write: self.last_write }
+        WithFormats { value, formats, annotations, last_write: self.last_write, waited_ms: self.waited_ms }
     }
 }
 

@@ -21,6 +21,7 @@ mod quota;
 mod lease;
 mod partial;
 mod apply;
+mod contact;
 mod control;
 mod pipeline;
 mod upstream;
@@ -54,5 +55,6 @@ pub use upstream::Upstream;
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::contact::Contact;
     pub use crate::switch::{Switch, Switcher, TransportStatus};
 }

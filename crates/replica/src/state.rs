@@ -10,6 +10,7 @@ use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Nanos, lease_clock_us};
 use tokio::sync::watch;
 
+use crate::contact::Contact;
 use crate::{Positions, ReadStats, Upstream};
 
 /// A replica's shards, its positions and its link.
@@ -28,13 +29,15 @@ pub struct ReplicaState {
     started: Instant,
     /// The number of the last shared fetch, on any link.
     last_fetch: AtomicU64,
+    pub(crate) contact: Contact,
 }
 
 impl ReplicaState {
     /// A replica without a link.
     pub fn new(log: Arc<ShardLog>, positions: Positions) -> ReplicaState {
         let (stats, upstream, current, last_fetch) = Default::default();
-        ReplicaState { log, positions, stats, upstream, current, started: Instant::now(), last_fetch }
+        let (started, contact) = (Instant::now(), Contact::new());
+        ReplicaState { log, positions, stats, upstream, current, started, last_fetch, contact }
     }
 
     /// The link, if the replica is attached. Do not hold the guard while waiting.

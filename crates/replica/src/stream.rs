@@ -305,6 +305,9 @@ impl<'a> LogStream<'a> {
         let positions @ [received, applied, persisted] = self.positions();
         // The echo renews the RW's quorum lease. A promise is acknowledged only after this stream has stopped (E3).
         let words = [received, applied, persisted, lease_clock_us(), self.word(log::CLOCK)];
+        if words[CLOCK_ECHO] != self.reported[CLOCK_ECHO] {
+            self.state.contact.note();
+        }
         let is_first_clock = self.reported[CLOCK_ECHO] == 0 && words[CLOCK_ECHO] != 0;
         self.reported = words;
         let first = self.beat.replace(Instant::now()).is_none();

@@ -39,7 +39,7 @@ impl State {
             Order::Reign { pledge, handed_out, members } => {
                 self.prepare_promotion(members, order.annotations, deadline).await?;
                 let _changing = self.control.changing.lock().await;
-                self.accept_promotion(pledge, handed_out)
+                self.accept_promotion(pledge, handed_out, Duration::from_millis(order.waited_ms.unwrap_or(0)))
             }
             Order::Follow { rw } => {
                 info!(target: LOG_TARGET, %rw, "redirected to an RW");
@@ -163,8 +163,8 @@ impl State {
     }
 
     /// Makes this node the candidate. It stays an RO until the previous epoch's leases have expired (E3), so that
-    /// a competing promotion finds it (F5).
-    fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn) -> Result<Obeyed, Error> {
+    /// a competing promotion finds it (F5). It has `waited` for them before it was promoted.
+    fn accept_promotion(&self, attempt: Pledge, handed_out: Lsn, waited: Duration) -> Result<Obeyed, Error> {
         // F20. A non-voter that is still a member may have the only complete log.
         let is_listed = |dir: &Arc<DataDir>| {
             self.seeds.lock().members().nodes.iter().any(|member| member.node == dir.node())
@@ -185,8 +185,8 @@ impl State {
             ));
         }
         self.control.accept_promotion(attempt, handed_out).map_err(refused)?;
-        let (wait, role) =
-            (history.current().map_or(Duration::ZERO, EpochStart::outlives_rw), self.role_stop.clone());
+        let wait = history.current().map_or(Duration::ZERO, EpochStart::outlives_rw).saturating_sub(waited);
+        let role = self.role_stop.clone();
         info!(target: LOG_TARGET, epoch = %attempt.epoch, from = %received.lsn, ?wait, "promotion accepted");
         tokio::spawn(async move {
             sleep(wait).await;

@@ -12,6 +12,7 @@
 //! A promotion quorum leaves fewer than *k* ROs following the previous RW. An RO echoes no later clock after
 //! its promise, so the lease expires at most one lease after the last required promise, even if the previous
 //! RW was paused. The next RW serves nothing before then. Clocks of different nodes are never compared.
+//! In an election without etcd, the wait runs from the last new clock value that any voter has echoed.
 //!
 //! The RW checks the lease *after* reading the state, because it could be paused between the two steps.
 //!

@@ -21,6 +21,8 @@
 //! | A joining node, with up to two promotions | 3, 1; 4, 1 |
 //! | Two promotions interleaved request by request | 3, 0; 3, 1; 4, 2 |
 //! | The same with a lost message and dying commands, or with a crash of any node | 3, 1 |
+//! | Elections that only the quorum fences: competing, or beside a switchover, a join or a corrupt log | 3, 1; 4, 1; 4, 2 |
+//! | The same with `local`, or with an RW that does not permit them | 3, 0; 3, 1 |
 //! | A switchover with lost messages and rollback | 3, 0; 3, 1; 4, 2 |
 //! | The same with recovery by the previous RW | 3, 0; 3, 1 |
 //! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |

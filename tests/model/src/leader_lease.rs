@@ -6,8 +6,10 @@
 //!
 //! The decisions are those of [`headwater_failover::leader_lease`]; etcd and the requests to it are modelled. Delayed
 //! clock echoes are left to [`crate::leases`]. A refused connection is assumed to mean that the process has ended.
+//! [`preemption`] adds the elections that a quorum fences.
 
 mod etcd;
+pub mod preemption;
 
 use std::time::Duration;
 

@@ -8,6 +8,8 @@
 //! Clocks of different nodes are never compared, so the model has one clock. It stores ages in ticks, capped
 //! at one lease. A node may pause at any moment, even between reading its clock and sending the value.
 
+pub mod silence;
+
 use clap::{Args, ValueEnum};
 use stateright::{Model, Property};
 

@@ -6,7 +6,9 @@
 //! | [`failover`] | restarts, promotions, joins, disk accidents | W4, W8, S3, E1, E2, E4, F1 to F10, F12 |
 //! | [`epochs`] | a subset of the steps of `failover` | a subset of those |
 //! | [`leases`] | clocks and promises: which nodes may serve strong reads | E3 |
+//! | [`leases::silence`] | the shorter lease wait of an election without etcd | E3 |
 //! | [`leader_lease`] | the etcd leader key: outages, lost data and evictions | E3 |
+//! | [`leader_lease::preemption`] | evictions that a quorum fences, without a wait for the evicted lease | E3, F22 |
 //! | [`read_leases`] | strong reads without a fetch | L1 to L12 |
 //!
 //! The F rules are in `docs/internals/failover.md`, the L rules in `docs/internals/rules.md`, and the others in

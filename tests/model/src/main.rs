@@ -7,8 +7,9 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use headwater_model::{
-    check, epochs::Epochs, failover::Failover, leader_lease::LeaderLease, leases::Leases,
-    read_leases::ReadLeases, reads::Reads,
+    check, epochs::Epochs, failover::Failover, leader_lease::LeaderLease,
+    leader_lease::preemption::Preemption, leases::Leases, leases::silence::Silence, read_leases::ReadLeases,
+    reads::Reads,
 };
 use stateright::Model;
 
@@ -32,8 +33,12 @@ enum Which {
     Epochs(Epochs),
     /// Leases and promises: which nodes may serve strong reads.
     Leases(Leases),
+    /// The same, if the silence of the voters counts toward the lease wait.
+    Silence(Silence),
     /// The etcd leader key: outages, lost data and evictions.
     LeaderLease(LeaderLease),
+    /// Evictions that a quorum fences, without a wait for the evicted lease.
+    Preemption(Preemption),
     /// Read leases: strong reads without a fetch.
     ReadLeases(ReadLeases),
 }
@@ -46,7 +51,9 @@ fn main() -> ExitCode {
         Which::Epochs(model) => run(model, explore),
         Which::ReadLeases(model) => run(model, explore),
         Which::LeaderLease(model) => run(model, explore),
+        Which::Preemption(model) => run(model, explore),
         Which::Leases(model) => run(model, explore),
+        Which::Silence(model) => run(model, explore),
     }
 }
 

@@ -7,6 +7,7 @@ use clap::{Parser, ValueEnum};
 use headwater_model::check;
 use headwater_model::epochs::{self, Epochs};
 use headwater_model::failover::{self, Failover};
+use headwater_model::leases::silence::Silence;
 use headwater_model::leases::{self, Leases};
 use headwater_model::read_leases::{self, ReadLeases};
 use headwater_model::reads::{self, Reads};
@@ -126,6 +127,14 @@ fn the_right_to_answer_ends_before_another_rw_begins() {
     holds::<Leases>("--replicas 0 --lease 1");
     holds::<Leases>("--replicas 1");
     holds::<Leases>("--replicas 2");
+}
+
+#[test]
+fn only_the_shortest_silence_of_a_voter_counts_toward_the_lease_wait() {
+    holds::<Silence>("--replicas 1");
+    holds::<Silence>("--replicas 2");
+    let broken = check(configured::<Silence>("--takes-longest"), 1).broken;
+    assert!(matches!(broken[..], [("no lease outlasts the wait", _)]), "{broken:#?}");
 }
 
 #[test]
@@ -254,6 +263,39 @@ fn concurrent_promotions_lose_no_write() {
 }
 
 #[test]
+fn quorum_elections_lose_no_write() {
+    const RIVALS: &str = "--promotions quorum-election:1,quorum-election:2";
+    for (scenario, events) in [
+        (format!("{RIVALS} --interleaved --crashes 1 --ro-crashes"), "outbid,resumed"),
+        (format!("{RIVALS} --interleaved --timeouts 1 --abandons"), "released,outcome-unknown,abandoned"),
+        (format!("{RIVALS} --nodes 4 --replicas 2"), "unfit-skipped"),
+        (format!("{RIVALS} --joins --nodes 4"), "joiner-counted"),
+        (format!("{RIVALS} --joins --crashes 1"), "joiner-counted"),
+        (format!("{RIVALS} --accident corruption"), "doubt-refused"),
+        ("--promotions switchover:1,quorum-election:2 --interleaved --abandons".into(), "abandoned"),
+    ] {
+        let events = format!("quorum-elected,successor-committed,{events}");
+        holds_and_reaches(&format!("--batched {scenario}"), &events);
+    }
+}
+
+/// The second RW lacks `election_timeout`, and inherits the first one's permit.
+const OUTDATED_PERMIT: &str =
+    "--batched --interleaved --no-permit 1 --promotions switchover:1,quorum-election:2";
+
+#[test]
+fn a_quorum_election_needs_an_awaited_ro_and_a_permit() {
+    for cause in ["--replicas 0", "--no-permit 0"] {
+        let scenario = format!("--batched --interleaved --crashes 1 --promotions quorum-election:1 {cause}");
+        let options = format!("{scenario} --reaches not-permitted,quorum-elected,unfit-skipped");
+        let broken = check(configured::<Failover>(&options), 1).broken;
+        let unreached = Vec::from_iter(broken.iter().map(|(property, _)| *property));
+        assert_eq!(unreached, ["reaches QuorumElected", "reaches UnfitSkipped"], "{cause}: {broken:#?}");
+    }
+    holds_and_reaches(OUTDATED_PERMIT, "not-permitted,quorum-elected,switched-over");
+}
+
+#[test]
 fn an_interrupted_switchover_loses_no_write() {
     for (scenario, events) in [
         ("switchover:1,recovery:0 --timeouts 2 --abandons", "recovered,candidate-found"),
@@ -356,6 +398,8 @@ fn every_broken_rule_of_failover_is_caught() {
             (NOTHING_LOST, "--batched --accident restore --crashes 1 --promotions failover")
         }
         DoubtHidden => (NOTHING_LOST, "--batched --accident corruption --promotions failover"),
+        PermitIgnored => (NOTHING_LOST, "--batched --replicas 0 --promotions quorum-election:1"),
+        PermitInherited => ("a quorum election replaces only an RW that permits it", OUTDATED_PERMIT),
         _ => panic!("{mutant:?} has no scenario"),
     });
 }

@@ -19,6 +19,8 @@
 //! simulate --seeds 20 --commit flushed:1 --features etcd,archive,restore --faults blackout,cut
 //! ```
 //!
+//! A cluster has *elections* with the feature `etcd`, `election-timeout`, or both. The TTL is 2 s, and the timeout 400 ms.
+//!
 //! # Faults
 //!
 //! The faults are killed and paused processes, kills between two file operations, power loss on one host or all,
@@ -32,12 +34,15 @@
 //! - After recovery, all nodes must have the same state, with every acknowledged write, and no corrupt history file.
 //! - Writes and strong reads must resume while the faults last, if enough nodes can work together. They may wait for an
 //!   absent member only if their segment files leave room for an acknowledged write that none of them has (F17).
-//!   Without etcd, they may also wait if a torn log has moved the role to a node that an injected fault then affects. The
+//!   Without elections, they may also wait if a torn log has moved the role to a node that an injected fault then affects. The
 //!   report counts both kinds, as `justified_waits` and `waits_for_operator`. They must resume within 60 s of virtual
 //!   time. With a slow disk, that time counts from the last progress of an RO that commits need and that is catching up.
 //! - When a turn's faults end, the cluster must recover without an operator, unless one had started a promotion.
-//! - With etcd, no operator ever helps. A single fault of one host or link may stop writes for at most `etcd_ttl` plus
-//!   3 s of virtual time, 2 s after a kill, or 8 s with a slow disk. A fault on one RO must cause no failover.
+//! - With elections, no operator ever helps. A single fault of one host or link may stop writes for at most 5 s of virtual
+//!   time, 2 s after a kill, or 8 s with a slow disk. With `election_timeout`, a paused node may stop them for that time plus
+//!   1.5 s. A fault on one RO must cause no failover.
+//! - With `election_timeout` and without etcd, the ROs must wait for a paused RW if one of them has lost power, and may have
+//!   had the only other copy of a `received` or `applied` commit.
 //! - At the default duration of read leases, and if commits do not need every RO, a failed holder must pause writes once,
 //!   for at most 200 ms of virtual time.
 //! - Writes must continue while an embedded replica fails, and its local reads must resume after each turn.
@@ -54,9 +59,10 @@
 //! data.
 //!
 //! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, TLS, etcd's
-//! own elections, etcd with `local`, liveness that depends on a full disk, clock drift, graceful stops, faults during a
-//! drill, move or restore, restores to a time or with `--salvage`, and power loss on an RO
-//! that holds the only other copy of a `received` or `applied` commit.
+//! own elections, elections with `local`, nodes that differ in `etcd` or `election_timeout`, writes in a weaker mode than the
+//! default, liveness that depends on a full disk, clock drift, graceful stops, faults during a drill, move or restore,
+//! restores to a time or with `--salvage`, and the loss of an RW together with power loss on an RO that holds the only
+//! other copy of a `received` or `applied` commit.
 //!
 //! # Why a simulated kernel
 //!

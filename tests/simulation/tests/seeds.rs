@@ -106,10 +106,29 @@ fn a_cluster_that_was_rolled_back_never_reads_the_abandoned_branch() {
 
 #[test]
 fn non_voters_and_mode_changes_cost_no_write() {
-    for features in ["peers", "etcd"] {
+    for features in ["peers", "etcd", "election-timeout"] {
         let report = passes(&format!("--first 9 --seeds 2 --turns 1 --accidents 1 --features {features}"));
         assert_injected(&report, &["non-voter", "commit-mode-change"]);
     }
+}
+
+/// No operator promotes a node, so every failover is an election.
+#[test]
+fn a_silent_rw_is_replaced_after_the_election_timeout() {
+    for features in ["election-timeout", "etcd,election-timeout"] {
+        let plan = "--turns 4 --accidents 0 --commit flushed:1 --faults pause,one-way-cut,isolation";
+        let outcome = passes(&format!("--seed 4 {plan} --features {features}"));
+        assert_injected(&outcome, &["pause", "one-way-cut", "isolation"]);
+        assert_eq!(outcome["promotions"], 0);
+        assert!(outcome["failovers"].as_u64() >= Some(2), "too few elections");
+        assert!(outcome["outage_ms"]["pause"].is_u64(), "no turn timed the replacement of a paused RW");
+    }
+}
+
+#[test]
+fn an_ro_that_has_lost_its_memory_does_not_help_to_replace_a_silent_rw() {
+    let outcome = passes("--seed 1 --turns 0 --accidents 0 --commit received:1 --features election-timeout");
+    assert_injected(&outcome, &["restart-behind-silent-rw"]);
 }
 
 #[test]
@@ -174,6 +193,7 @@ fn features_that_are_not_possible_together_are_refused() {
         ("--features offload,archive", "`offload` needs `eviction`"),
         ("--features quota,eviction", "`eviction` cannot run with `quota`"),
         ("--features damage --commit local", "`damage` needs a commit mode that waits for an RO"),
+        ("--features election-timeout --commit local", "`election-timeout` needs a commit mode"),
         ("--commit flushed:3", "needs more than the two simulated ROs"),
     ] {
         let output = simulate(&format!("--seed 1 {args}"));

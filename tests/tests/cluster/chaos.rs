@@ -62,6 +62,16 @@ fn run_briefly(args: &[&str]) -> Value {
     report
 }
 
+/// Asserts that writes resumed during each of `faults`, after at least this number of elections and without an operator.
+#[track_caller]
+fn assert_elected(report: &Value, faults: &[&str], elections: u64) {
+    for fault in faults {
+        assert!(report["writes_resumed_ms_max"][fault].is_u64(), "{fault}: {report:#}");
+    }
+    assert!(report["elections"].as_u64() >= Some(elections), "{report:#}");
+    assert_eq!(report["promotions"], 0, "{report:#}");
+}
+
 #[test]
 fn chaos_loses_nothing_and_shows_nothing_stale() {
     let report = run_chaos(&["--seconds", "20"]);
@@ -118,11 +128,25 @@ fn chaos_with_etcd_and_tls_resumes_writes_while_the_faults_last() {
     let flags = ["--rounds", "1", "--pace-ms", "30", "--etcd", "on", "--tls", "on"];
     let report = run_briefly(&[&flags[..], &["--only", &faults.join(",")]].concat());
     assert!(report["atomic"]["committed"].as_u64() > Some(0), "{report:#}");
-    for fault in faults {
-        assert!(report["writes_resumed_ms_max"][fault].is_u64(), "{fault}: {report:#}");
-    }
-    assert!(report["elections"].as_u64() >= Some(2), "{report:#}");
-    assert_eq!((&report["promotions"], &report["tls"]), (&0.into(), &true.into()), "{report:#}");
+    assert_eq!(report["tls"], true);
+    assert_elected(&report, &faults, 2);
+}
+
+#[test]
+fn chaos_without_etcd_elects_an_rw_after_the_election_timeout() {
+    let faults = ["dead-rw", "frozen-rw", "one-way-data"];
+    let flags = ["--rounds", "1", "--pace-ms", "30", "--commit", "flushed 1", "--election-timeout", "1s"];
+    let report = run_briefly(&[&flags[..], &["--only", &faults.join(",")]].concat());
+    assert_eq!((&report["etcd"], &report["election_timeout_ms"]), (&false.into(), &1000.into()));
+    assert_elected(&report, &faults, 2);
+}
+
+/// Needs `etcd` in PATH.
+#[test]
+fn chaos_with_etcd_replaces_a_silent_rw_after_the_election_timeout() {
+    let flags = ["--rounds", "1", "--pace-ms", "30", "--etcd", "on", "--election-timeout", "1s"];
+    let report = run_briefly(&[&flags[..], &["--only", "frozen-rw"]].concat());
+    assert_elected(&report, &["frozen-rw"], 1);
 }
 
 #[test]
@@ -130,7 +154,9 @@ fn chaos_names_missing_prerequisites() {
     for (args, exit, cause) in [
         (&["--etcd", "on"][..], 1, "etcd is not in PATH"),
         (&["--etcd", "on", "--commit", "local"], 2, "needs a commit mode that waits for an RO"),
-        (&["--only", "dead-rw"], 2, "--only dead-rw: needs --etcd on"),
+        (&["--election-timeout", "1s", "--commit", "local"], 2, "--election-timeout needs a commit mode"),
+        (&["--only", "dead-rw"], 2, "--only dead-rw: needs --etcd on or --election-timeout"),
+        (&["--election-timeout", "1s", "--only", "etcd-down"], 2, "--only etcd-down: needs --etcd on"),
         (&["--only", "slow-ro-disk"], 2, "strace is not in PATH"),
     ] {
         let chaos = cli("chaos").args(args).variables(&[("PATH", "/nonexistent")]);
@@ -144,6 +170,14 @@ fn chaos_rejects_invalid_rounds_and_paces() {
     for args in [&["--rounds", "0"][..], &["--rounds", "1", "--seconds", "1"], &["--pace-ms", "0"]] {
         let error = cli("chaos").args(args).run_blocking().expect_code(2).stderr;
         assert!(error.contains(args[0]), "{error}");
+    }
+}
+
+#[test]
+fn chaos_rejects_an_election_timeout_that_does_not_suit_its_leases_and_time_limits() {
+    for timeout in ["399ms", "4s"] {
+        let error = cli("chaos --election-timeout").args(timeout).run_blocking().expect_code(2).stderr;
+        assert!(error.contains("from 400ms to 3s"), "{error}");
     }
 }
 

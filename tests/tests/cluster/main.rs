@@ -11,6 +11,7 @@
 //! | Log is overwritten before an RO reads it | `faults`, `checkpoints`, `crates/replica/src/apply/` |
 //! | Choosing and following a new RW | `promotion`, `fencing` |
 //! | Split brain; no promotion quorum | `fencing`, `automatic_failover`, `promotion`, `commit_losses` |
+//! | A lost, silent or cut-off RW with `election_timeout` | `elections` |
 //! | Reading positions without an RW | `faults`, `promotion` |
 //! | Random kills, pauses, partitions and promotions | `chaos` |
 //! | Rolled-back, copied or wiped disks; racing or interrupted promotions | `failover` |
@@ -48,6 +49,7 @@ mod degraded;
 mod deletion;
 mod disk;
 mod durability;
+mod elections;
 mod embedded;
 mod entry_meta;
 mod erase;
@@ -85,6 +87,7 @@ mod settings;
 mod shipping;
 mod skips;
 mod standby_links;
+mod step_down;
 mod stop;
 mod fixtures;
 mod topics;
@@ -95,3 +98,4 @@ mod deployments;
 mod clients;
 mod host_accidents;
 mod failover;
+mod failover_status;

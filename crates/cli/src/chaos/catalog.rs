@@ -173,7 +173,6 @@ impl Chaos {
     /// With this run's flags, the fault may lose an acknowledged write, or stop writes for as long as it lasts.
     fn flag_obstacle(&self, fault: Fault) -> Option<String> {
         let needs = |ros| Some(format!("needs a commit mode that waits for {ros}, not {}", self.commit));
-        let needs_etcd = fault.needs_election() || matches!(fault, Fault::RwWithoutEtcd | Fault::EtcdDown);
         match fault {
             Fault::Promotion | Fault::ForcedPromotion | Fault::OutdatedRw
                 if self.commit == CommitMode::Local =>
@@ -182,7 +181,10 @@ impl Chaos {
             }
             // The others must be enough for a promotion, and those that stay with the RW too few for a write.
             Fault::Minority if self.commit.replicas() != 2 => needs("2 ROs"),
-            _ if needs_etcd && !self.report.etcd => Some("needs --etcd on".into()),
+            Fault::RwWithoutEtcd | Fault::EtcdDown if !self.report.etcd => Some("needs --etcd on".into()),
+            _ if fault.needs_election() && !self.report.has_elections() => {
+                Some("needs --etcd on or --election-timeout".into())
+            }
             // Only two nodes are left that can confirm a write.
             Fault::FullRoDiskAndDeadRw if !self.must_serve_with(&[Ability::None, Ability::PromisesOnly]) => {
                 needs("1 RO")
@@ -224,13 +226,13 @@ impl Chaos {
     }
 
     fn healthy_conditions(&self) -> Conditions {
-        Conditions::healthy(self.cluster.nodes.len(), self.commit, self.report.etcd)
+        Conditions::healthy(self.cluster.nodes.len(), self.commit, self.report.has_elections())
     }
 
-    /// Without etcd, a run checks liveness only on request.
+    /// Without elections, a run checks liveness only on request.
     fn is_wanted(&self, fault: Fault) -> bool {
         match self.only[..] {
-            [] => self.report.etcd || !fault.checks_liveness(),
+            [] => self.report.has_elections() || !fault.checks_liveness(),
             _ => self.only.contains(&fault),
         }
     }

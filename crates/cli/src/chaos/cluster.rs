@@ -66,6 +66,7 @@ pub(super) struct Cluster {
     dir: PathBuf,
     lease_reads: LeaseReadTally,
     commit: CommitMode,
+    election_timeout: Option<Duration>,
     read_leases: bool,
     embedded: bool,
     history: Arc<History>,
@@ -92,6 +93,7 @@ impl Cluster {
             dir: dir.to_owned(),
             lease_reads: LeaseReadTally::default(),
             commit: args.commit,
+            election_timeout: args.election_timeout,
             read_leases: args.read_lease,
             embedded: args.embedded,
             history: history.clone(),
@@ -135,6 +137,9 @@ impl Cluster {
             let proxy = Proxy::start(etcd.endpoint()).await;
             node.set("etcd", proxy.address()).set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
             self.etcd_proxies.push(proxy);
+        }
+        if let Some(timeout) = self.election_timeout {
+            node.set("election-timeout", format!("{}ms", timeout.as_millis()));
         }
         if let Some(credentials) = &self.credentials {
             credentials.configure(&mut node);

@@ -1,7 +1,7 @@
 //! Faults that last until writes have resumed without an operator.
 //!
-//! [`Chaos::obstacle`] admits a fault only if it leaves a promotion quorum that reaches etcd, and k + 1 members that
-//! can commit.
+//! [`Chaos::obstacle`] admits a fault only if it leaves a promotion quorum that reaches etcd, if there is one, and
+//! k + 1 members that can commit.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};

@@ -1,14 +1,20 @@
 //! The command's options.
 
 use std::ffi::OsStr;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, ArgAction, Args, Command};
 use headwater_protocol::CommitMode;
-use headwater_settings::number;
+use headwater_settings::{InvalidValue, duration, number};
 
 use super::catalog::Fault;
+use super::cluster::LEASE;
 use crate::arguments::number_in;
+
+/// A shorter timeout would replace healthy RWs. With a longer one, the slowest elections would fail the liveness checks.
+const ELECTION_TIMEOUTS: RangeInclusive<Duration> = LEASE.saturating_mul(2)..=Duration::from_secs(3);
 
 /// What to do to a cluster, and for how long.
 #[derive(Args, Debug)]
@@ -36,6 +42,9 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
     #[arg(value_parser = headwater_settings::switch)]
     pub(super) etcd: bool,
+    /// The nodes' election_timeout, from 400ms to 3s; with or without etcd, it adds the faults that check liveness
+    #[arg(long, value_name = "TIME", value_parser = election_timeout)]
+    pub(super) election_timeout: Option<Duration>,
     /// Whether nodes and clients use TLS and authenticate, with generated credentials
     #[arg(long, value_name = "on|off", default_value = "off", action = ArgAction::Set)]
     #[arg(value_parser = headwater_settings::switch)]
@@ -49,6 +58,13 @@ pub(crate) struct ChaosArgs {
     /// Keep logs, files and history even if the run passes
     #[arg(long)]
     pub(super) keep: bool,
+}
+
+fn election_timeout(text: &str) -> Result<Duration, InvalidValue> {
+    Some(duration(text)?).filter(|timeout| ELECTION_TIMEOUTS.contains(timeout)).ok_or_else(|| {
+        let (min, max) = ELECTION_TIMEOUTS.into_inner();
+        InvalidValue::expected(&format!("a duration from {min:?} to {max:?}"), text)
+    })
 }
 
 /// Allows spaces around the items of a list.

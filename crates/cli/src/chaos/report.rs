@@ -27,6 +27,8 @@ pub(super) struct Report {
     read_lease: bool,
     /// Whether the nodes used etcd.
     pub(super) etcd: bool,
+    /// The nodes' `election_timeout`, if they had one.
+    pub(super) election_timeout_ms: Option<u64>,
     /// Whether nodes and clients used TLS and authenticated.
     tls: bool,
     /// A lower bound on the strong reads served under a read lease: a killed node loses its counters.
@@ -54,7 +56,7 @@ pub(super) struct Report {
     pub(super) switchovers: u64,
     /// Promotions and switchovers that did not happen.
     pub(super) promotions_refused: u64,
-    /// With etcd: the epochs after the first that no successful command started.
+    /// With automatic failover: the epochs after the first that no successful command started.
     pub(super) elections: u64,
     /// How often an RO replaced a working tcp link with a faster one.
     pub(super) transport_switches: u64,
@@ -135,6 +137,7 @@ impl Report {
             commit: args.commit,
             read_lease: args.read_lease,
             etcd: args.etcd,
+            election_timeout_ms: args.election_timeout.map(|timeout| timeout.as_millis() as u64),
             tls: args.tls,
             lease_reads: 0,
             embedded_reads: BTreeMap::new(),
@@ -165,6 +168,11 @@ impl Report {
             stuck: None,
             kept_in: None,
         }
+    }
+
+    /// Whether the nodes fail over automatically.
+    pub(super) fn has_elections(&self) -> bool {
+        self.etcd || self.election_timeout_ms.is_some()
     }
 
     /// Takes over what the history says by now.
@@ -248,8 +256,11 @@ impl Report {
         } else {
             String::new()
         };
-        let elections =
-            if self.etcd { units::of(self.elections, "election", "elections") + ", " } else { String::new() };
+        let elections = if self.has_elections() {
+            units::of(self.elections, "election", "elections") + ", "
+        } else {
+            String::new()
+        };
         let mut text = format!(
             "\n{} in {:.0} s (seed {}, {}), {elections}{}, {}, {} refused\n\
              faults: {kinds}\n\

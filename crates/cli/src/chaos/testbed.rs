@@ -99,8 +99,8 @@ impl Testbed for Chaos {
 }
 
 impl FaultTestbed for Chaos {
-    fn has_etcd(&self) -> bool {
-        self.report.etcd
+    fn has_elections(&self) -> bool {
+        self.report.has_elections()
     }
 
     fn break_link(&mut self, from: usize, to: usize, link: Link) {

@@ -277,9 +277,31 @@ impl Attempt {
             && (self.has_records_of_rw(&quorum, trusted.clone())
                 || quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node))));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
+        let waited_ms = self.silence_ms(&quorum, promises).filter(|_| fenced);
         let (members, skipped) = (quorum.members, Vec::new());
         let inherited = self.annotations_of(&members, promises);
-        Ok(Choice { candidate, handed_out, members, lossless, fenced, may_lose_writes, skipped, inherited })
+        Ok(Choice {
+            candidate,
+            handed_out,
+            members,
+            lossless,
+            fenced,
+            may_lose_writes,
+            skipped,
+            waited_ms,
+            inherited,
+        })
+    }
+
+    /// E3. For how long the voters have all been silent. They would have fenced the RW by promising that much earlier, provided
+    /// that they knew this `quorum` by themselves. With etcd, the wait starts only once the leader key is fenced.
+    fn silence_ms(&self, quorum: &Quorum, promises: &[Promise]) -> Option<u64> {
+        let voters = promises.iter().map(|promise| &promise.node);
+        if self.mode != Mode::QuorumElection || self.has_leader_key || Quorum::of(voters.clone()) != *quorum {
+            return None;
+        }
+        // `None` is the least: a voter that reports no silence may just have confirmed the RW.
+        voters.map(|voter| voter.log.as_ref()?.silence_ms).min()?
     }
 
     /// F23. The RW may be the only node that has the latest list.

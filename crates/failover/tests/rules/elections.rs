@@ -71,6 +71,32 @@ fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
 }
 
 #[test]
+fn e3_only_the_silence_of_all_voters_counts_toward_the_lease_wait() {
+    let silent = |silences: [Option<u64>; 2]| {
+        let ros = permitted(3, 1).split_off(1);
+        Vec::from_iter(ros.iter().zip(silences).map(|(ro, ms)| changed(ro, |ro| log(ro).silence_ms = ms)))
+    };
+    let waited_ms = |mode, after, surveyed: &[NodeView], voters: &[NodeView]| {
+        let attempt = Attempt::plan(&Request::new(mode, None, after), Survey::new(surveyed.to_vec()), id(9));
+        attempt.unwrap().choose(&promises(voters)).unwrap().waited_ms
+    };
+    let elect = |ros: &[NodeView]| waited_ms(Mode::QuorumElection, Epoch::NONE, ros, ros);
+    let ros = silent([Some(900), Some(300)]);
+    assert_eq!(elect(&ros), Some(300));
+    assert_eq!(elect(&silent([Some(900), None])), None);
+    assert_eq!(waited_ms(Mode::Failover, Epoch::NONE, &ros, &ros), None);
+    assert_eq!(waited_ms(Mode::QuorumElection, FIRST, &ros, &ros), None, "with etcd");
+
+    // The RW has just removed a member whose confirmation still holds, and only the RW has that list.
+    let mut surveyed = permitted(4, 1);
+    surveyed.pop();
+    surveyed.iter_mut().for_each(|node| log(node).silence_ms = Some(900));
+    surveyed[0].members.nodes.pop();
+    surveyed[0].members.revision += 1;
+    assert_eq!(waited_ms(Mode::QuorumElection, Epoch::NONE, &surveyed, &surveyed[1..]), None);
+}
+
+#[test]
 fn f25_local_gives_no_permit_and_waits_until_the_last_one_is_withdrawn() {
     assert_eq!(grant_permit(Some(Voters), FIRST, CommitMode::Local), None);
     let may_elect = |n, method, confirmed| {

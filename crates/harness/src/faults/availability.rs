@@ -35,8 +35,9 @@ pub enum LogEvidence {
 pub struct Conditions {
     /// *k*: the number of ROs that a commit waits for.
     replicas: usize,
-    has_etcd: bool,
-    /// The node that has the RW's role. Without etcd, no other node can serve.
+    /// Whether the cluster fails over automatically, through etcd or after `election_timeout`.
+    has_elections: bool,
+    /// The node that has the RW's role. Without elections, no other node can serve.
     pub rw: usize,
     /// The ability of each node.
     pub abilities: Vec<Ability>,
@@ -54,10 +55,10 @@ pub struct Conditions {
 
 impl Conditions {
     /// A cluster without faults, whose RW is node 0.
-    pub fn healthy(nodes: usize, commit: CommitMode, has_etcd: bool) -> Conditions {
+    pub fn healthy(nodes: usize, commit: CommitMode, has_elections: bool) -> Conditions {
         Conditions {
             replicas: commit.replicas().into(),
-            has_etcd,
+            has_elections,
             rw: 0,
             abilities: vec![Ability::Full; nodes],
             broken_links: Vec::new(),
@@ -72,7 +73,7 @@ impl Conditions {
     /// [viable group](Conditions::viable_groups) [could lose a write](Conditions::could_lose_a_write).
     pub fn must_serve(&self) -> bool {
         let can_serve = !self.viable_groups().is_empty();
-        if !self.has_etcd {
+        if !self.has_elections {
             return can_serve && !self.is_promoting;
         }
         // Real nodes that share memory are on one host, and cannot be partitioned.
@@ -90,7 +91,7 @@ impl Conditions {
 
     fn group_led_by(&self, rw: usize) -> Option<Vec<usize>> {
         let nodes = self.abilities.len();
-        let may_have_role = self.has_etcd || rw == self.rw;
+        let may_have_role = self.has_elections || rw == self.rw;
         if !may_have_role || self.abilities[rw] != Ability::Full || self.cut_from_clients.contains(&rw) {
             return None;
         }
@@ -102,8 +103,8 @@ impl Conditions {
         let has_promotion_quorum = group.len() + self.replicas >= nodes;
         group.retain(|node| self.abilities[*node] == Ability::Full);
         let has_commit_quorum = group.len() > self.replicas;
-        // With etcd, any fault can start an election.
-        (has_commit_quorum && (has_promotion_quorum || !self.has_etcd)).then_some(group)
+        // Any fault can start an election.
+        (has_commit_quorum && (has_promotion_quorum || !self.has_elections)).then_some(group)
     }
 
     /// Whether a group could lose an acknowledged write if it continued without the other members (F17).

@@ -15,10 +15,10 @@ const SWITCH_BACK_MAX: Duration = Duration::from_secs(1);
 
 /// Ends every fault, and waits until the cluster is [healthy](health::check). Returns the RW.
 ///
-/// With etcd, the cluster must recover without an operator, whatever `recovery` allows.
+/// With elections, the cluster must recover without an operator, whatever `recovery` allows.
 pub async fn heal(bed: &mut impl FaultTestbed, recovery: Recovery) -> Result<usize, String> {
     bed.repair();
-    let recovery = if bed.has_etcd() { Recovery::Unattended } else { recovery };
+    let recovery = if bed.has_elections() { Recovery::Unattended } else { recovery };
     let began = Instant::now();
     let mut promoted_at = began;
     let mut last_problem = None;
@@ -48,12 +48,12 @@ pub async fn heal(bed: &mut impl FaultTestbed, recovery: Recovery) -> Result<usi
 
 /// Like [`heal`], but returns only once the RW will keep its role.
 ///
-/// Without etcd, a restarted RW can promote another node, and then take its role back from the healthy cluster (F17). An
+/// Without elections, a restarted RW can promote another node, and then take its role back from the healthy cluster (F17). An
 /// accident needs the RW to stay, and the final checks use single connections, which that switchover would close.
 pub async fn heal_until_stable(bed: &mut impl FaultTestbed, recovery: Recovery) -> Result<usize, String> {
     let rw = heal(bed, recovery).await?;
     let was_not_promoted = |status: NodeStatus| status.role == Role::Rw && !status.epoch.begins_term();
-    if bed.has_etcd() || health::status(&bed.nodes()[rw]).await.is_ok_and(was_not_promoted) {
+    if bed.has_elections() || health::status(&bed.nodes()[rw]).await.is_ok_and(was_not_promoted) {
         return Ok(rw);
     }
     sleep(SWITCH_BACK_MAX).await;

@@ -41,6 +41,10 @@ pub struct FailoverStatus {
     pub is_non_voter: bool,
     /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
     pub recovered_ms_ago: Option<u64>,
+    /// On a detached RO: the time since it last heard from an RW, or started (E3).
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence_ms: Option<u64>,
     /// Where the log's latest epochs end, oldest first.
     pub epochs: Vec<LogPosition>,
     /// The end of the last record that the node knows to be committed.

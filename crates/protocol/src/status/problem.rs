@@ -90,7 +90,7 @@ problem_kinds! {
         "Check the data directory's free space and permissions; the WAL grows meanwhile.";
     RetentionUnenforced = 34, "retention-unenforced", Warning, "Retention policies are not enforced",
         "Check the RW's `retention_every`, its log and its disk; shards grow beyond their limits meanwhile.";
-    EtcdUnavailable = 16, "etcd-unavailable", Warning, "Requests to etcd fail",
+    EtcdUnavailable = 16, "etcd-unavailable", Warning, "Requests to etcd fail, or it has lost a member",
         "Restore etcd; the RW steps down when its etcd leader lease expires.";
     ReloadFailing = 17, "reload-failing", Warning, "A security file cannot be reloaded",
         "Fix the file; its previous contents stay in use, and a restart would fail.";
@@ -102,8 +102,8 @@ problem_kinds! {
         "Check this RO's network, disk and CPU.";
     MemberMissing = 21, "member-missing", Warning, "A member is missing",
         "Start it. If it is lost, remove it with `headwater forget`.";
-    FailoverImpossible = 39, "failover-impossible", Warning, "Too few members for a failover",
-        "Start the absent members. Remove those that are gone for good with `headwater forget`.";
+    FailoverImpossible = 39, "failover-impossible", Warning, "No failover is possible",
+        "Start the absent members, or remove them with `headwater forget`. The detail names any other cause.";
     ReplicaUncounted = 22, "replica-uncounted", Warning, "An RO does not count toward the commit quorum",
         "Start the absent members, or remove them with `headwater forget`.";
     ReadLeaseMissing = 23, "read-lease-missing", Warning, "No read lease",

@@ -42,9 +42,13 @@ pub struct Failover {
     /// A second one, which is a corruption or a restore like the first.
     #[arg(long, requires = "accident")]
     pub second_accident: Option<Accident>,
-    /// Commands that run once each, in any order: failover, forced, switchover, election, recovery or resume.
+    /// Commands that run once each, in any order: failover, forced, switchover, election, quorum-election,
+    /// recovery or resume.
     #[arg(long, value_delimiter = ',', value_name = "MODE[:TARGET]")]
     pub promotions: Vec<Command>,
+    /// The nodes that lack `election_timeout`, and so record no election permit as the RW.
+    #[arg(long, value_delimiter = ',', value_name = "NODE")]
+    pub no_permit: Vec<usize>,
     /// Make each request of a command a step. Otherwise a command is one step, and reaches any set of nodes.
     #[arg(long)]
     pub interleaved: bool,
@@ -65,6 +69,12 @@ pub struct Failover {
 impl Failover {
     pub(super) fn is(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
+    }
+
+    /// Whether `host` records a permit as the RW. It does so even with `local`, where an election must ignore it.
+    pub(super) fn permits_elections(&self, host: usize) -> bool {
+        let is_read = self.promotions.iter().any(|command| command.mode == Mode::QuorumElection);
+        is_read && !self.no_permit.contains(&host)
     }
 }
 
@@ -105,8 +115,11 @@ impl FromStr for Command {
             ("switchover", _) => Mode::Switchover,
             ("resume", None) => Mode::Resume,
             ("election", Some(_)) => Mode::Election,
+            ("quorum-election", Some(_)) => Mode::QuorumElection,
             ("recovery", Some(_)) => Mode::Recovery,
-            ("election" | "recovery", None) => return Err(format!("name the node that runs it: {mode}:0")),
+            ("election" | "quorum-election" | "recovery", None) => {
+                return Err(format!("name the node that runs it: {mode}:0"));
+            }
             _ => return Err(format!("unknown mode {mode}")),
         };
         Ok(Command { mode, target })
@@ -155,4 +168,8 @@ pub enum Mutant {
     DoubtHidden,
     /// F17: a restored node doubts only the epochs that its copy knows.
     CopyDoubtsOwnEpoch,
+    /// A quorum election checks neither the commit mode nor the permit, as if etcd had fenced the RW.
+    PermitIgnored,
+    /// A permit also holds for the member lists of later epochs.
+    PermitInherited,
 }

@@ -17,6 +17,8 @@ pub(super) struct List {
     counts: Set,
     /// By id.
     hosts: [u8; Set::CAPACITY],
+    /// The epoch of the election permit that is stored with it. An RW that records none passes the previous one on.
+    pub(super) permit: Option<Epoch>,
 }
 
 fn member(id: usize, host: usize, counts: bool) -> Member {
@@ -50,16 +52,17 @@ impl List {
     fn enter(&mut self, id: usize, host: usize) -> bool {
         let mut members = self.members();
         let changed = membership::enroll(&mut members.nodes, member(id, host, self.ids.is_empty()));
-        *self = List::of(&members);
+        *self = List { permit: self.permit, ..List::of(&members) };
         changed
     }
 }
 
 impl Node {
     /// Starts the list of a new epoch.
-    pub(super) fn open_list(&mut self, host: usize) {
+    pub(super) fn open_list(&mut self, host: usize, permits_elections: bool) {
         let before = self.list;
-        self.list = List { epoch: self.epoch, revision: 0, ..before };
+        let permit = permits_elections.then_some(self.epoch).or(before.permit);
+        self.list = List { epoch: self.epoch, revision: 0, permit, ..before };
         self.list.enter(self.id, host);
 
         self.persist_list();

@@ -104,9 +104,13 @@ impl Failover {
         {
             return None;
         }
-        let requested = if self.is(Mutant::OnePledge) { Mode::Forced } else { mode };
+        let requested = match mode {
+            _ if self.is(Mutant::OnePledge) => Mode::Forced,
+            Mode::QuorumElection if self.is(Mutant::PermitIgnored) => Mode::Election,
+            _ => mode,
+        };
         let mut request = Request::new(requested, target.map(address), Epoch::NONE);
-        if mode == Mode::Election {
+        if matches!(mode, Mode::Election | Mode::QuorumElection) {
             // F15. Safety must not depend on which nodes an elector takes for unfit.
             request.unfit = reached.iter().map(address).collect();
         }
@@ -246,10 +250,13 @@ impl Failover {
             _ if !choice.skipped.is_empty() => Event::UnfitSkipped,
             _ if driver.round == Round::RolledBack => Event::SwitchoverRolledBack,
             Mode::Recovery => Event::Recovered,
+            Mode::QuorumElection => Event::QuorumElected,
             _ if choice.lossless => Event::SwitchedOver,
             _ => Event::FailedOver,
         };
-        let (pledge, voters, list) = (driver.attempt.pledge(), driver.voters(), List::of(&choice.members));
+        let (pledge, voters) = (driver.attempt.pledge(), driver.voters());
+        let mut list = List::of(&choice.members);
+        list.permit = choice.annotations(pledge.epoch).election_permit.map(|permit| permit.epoch);
         let fallback = driver.attempt.previous_rw().is_some().then_some(driver);
         let candidate = host_at(&choice.candidate.node.address);
         Run::Sending(Step::Promote { list, event, fallback, voters }, pledge, Set::of(candidate))
@@ -285,6 +292,13 @@ impl Failover {
         state.check_limits_of_promotion(List::of(&choice.members).hosts(), participants, self.replicas);
         match driver.mode {
             Mode::Forced if !choice.fenced => state.oracle.exceed_limits(),
+            // Such an RW acknowledges writes in weaker modes without its quorum lease.
+            Mode::QuorumElection => {
+                let replaced = choice.members.epoch..driver.attempt.pledge().epoch;
+                let rws =
+                    state.hosts(|node| node.is_rw() && node.is_confirmed() && replaced.contains(&node.epoch));
+                state.oracle.elected_without_permit |= rws.iter().any(|rw| !self.permits_elections(rw));
+            }
             // With `local`, a failover loses the writes that a dead RW had shipped to no participant.
             Mode::Failover if self.replicas == 0 && !choice.lossless => {
                 let on = |hosts: Set| {
@@ -316,6 +330,7 @@ impl Event {
             Refusal::Contested(_) => Some(Event::TermContested),
             Refusal::Forked(..) => Some(Event::ForkRefused),
             Refusal::InDoubt { .. } => Some(Event::DoubtRefused),
+            Refusal::NotPermitted => Some(Event::NotPermitted),
             _ => None,
         }
     }

@@ -21,6 +21,8 @@ pub(super) struct Oracle {
     pub(super) rolled_back: Option<(usize, Record)>,
     pub(super) dropped_silently: bool,
     pub(super) bootstrapped_twice: bool,
+    /// A quorum election has chosen the successor of an RW that serves without a permit.
+    pub(super) elected_without_permit: bool,
 }
 
 impl Oracle {
@@ -95,6 +97,9 @@ pub(super) fn of(model: &Failover) -> Vec<Property<Failover>> {
             state.oracle.beyond_limits || state.nodes.iter().all(|node| node.history_matches_log())
         }),
         always("the cluster is bootstrapped once", |_, state| !state.oracle.bootstrapped_twice),
+        always("a quorum election replaces only an RW that permits it", |_, state| {
+            state.oracle.beyond_limits || !state.oracle.elected_without_permit
+        }),
     ];
     properties.extend(model.reaches.iter().map(|event| event.property()));
     properties
@@ -187,10 +192,14 @@ events! {
     StartedInDoubt,
     /// F17: an attempt waits for absent members, because a log is in doubt.
     DoubtRefused,
+    /// A quorum election finds `local`, or no permit for the latest member list.
+    NotPermitted,
+    /// The candidate of a quorum election accepts.
+    QuorumElected,
 }
 
 impl Event {
-    pub(super) fn bit(self) -> u32 {
+    pub(super) fn bit(self) -> u64 {
         1 << self as u32
     }
 

@@ -84,7 +84,7 @@ impl Failover {
         node.log.push(Record { epoch, write: None, rw: node.id });
         (node.epoch, node.upstream, node.history, node.doubt) = (epoch, None, starts(&node.log), None);
         node.primary.recovered = node.log.len() - usize::from(self.is(Mutant::StartNotAwaited));
-        node.open_list(host);
+        node.open_list(host, self.permits_elections(host));
     }
 
     /// E3: the candidate has waited for the leases of earlier epochs.

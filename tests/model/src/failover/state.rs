@@ -80,7 +80,7 @@ pub struct State {
     pub(super) runs: Vec<Run>,
     pub(super) oracle: Oracle,
     /// The events of the last step, one bit each.
-    pub(super) events: u32,
+    pub(super) events: u64,
     // The remaining budgets.
     pub(super) records: u8,
     pub(super) crashes: u8,

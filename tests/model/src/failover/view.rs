@@ -3,8 +3,9 @@
 use std::hash::Hash;
 
 use headwater_failover::{NodeRole, NodeView};
+use headwater_protocol::internal::{ElectionMethod, ElectionPermit};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
-use headwater_protocol::{CommitMode, LastRecord, Lsn};
+use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use uuid::Uuid;
 
 use super::node::Node;
@@ -30,6 +31,10 @@ pub(super) fn id_of(uuid: Uuid) -> usize {
     usize::from(uuid.as_bytes()[0] - 1)
 }
 
+fn permit(epoch: Epoch) -> ElectionPermit {
+    ElectionPermit::new(epoch, ElectionMethod::Voters)
+}
+
 impl Node {
     pub(super) fn last_record(&self) -> LastRecord {
         let epoch = self.log.last().map(|record| record.epoch).unwrap_or_default();
@@ -46,6 +51,7 @@ impl Node {
         status.doubt = self.doubt;
         status.epochs = (0..log.len()).filter(ends_epoch).map(position).collect();
         status.committed = self.committed.checked_sub(1).map(position);
+        status.annotations.election_permit = self.list.permit.map(permit);
         status
     }
 }
@@ -85,6 +91,9 @@ impl Failover {
         view.followers = state.followers(host).len().into();
         let log = view.log.insert(node.failover_status());
         log.doubt.take_if(|_| self.is(Mutant::DoubtHidden));
+        if self.is(Mutant::PermitInherited) && node.list.permit.is_some() {
+            log.annotations.election_permit = Some(permit(node.list.epoch));
+        }
         view
     }
 

@@ -37,6 +37,19 @@ impl Holder {
         Holder { valid: model.ttl, fenced_ago: Some(model.lease), ..Holder::default() }
     }
 
+    /// It has stopped waiting for the earlier holders.
+    pub(super) fn fenced(self) -> Holder {
+        Holder { valid: self.valid, fenced_ago: Some(0), ..Holder::default() }
+    }
+
+    pub(super) fn is_waiting(self) -> bool {
+        self.valid > 0 && self.fenced_ago.is_none()
+    }
+
+    pub(super) fn awaits_lost_lease(self) -> bool {
+        self.unfenced & LOST != 0
+    }
+
     /// Only what the key lists remains.
     pub(super) fn ended(self) -> Holder {
         Holder { unfenced: self.unfenced, ..Holder::default() }
@@ -88,8 +101,7 @@ impl LeaderLease {
                 }
             }
             Action::Fenced(node) if self.is_fenced(state, node) => {
-                let holder = &mut state.nodes[node].holder;
-                *holder = Holder { valid: holder.valid, fenced_ago: Some(0), ..Holder::default() };
+                state.nodes[node].holder = state.nodes[node].holder.fenced();
             }
             Action::Renew(node) if state.nodes[node].holder.valid > 0 => self.renew(state, node),
             Action::LoseData if self.data_loss && !state.has_lost_data => {

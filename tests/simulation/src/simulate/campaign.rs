@@ -34,7 +34,7 @@ struct Report {
     liveness_checks: u32,
     justified_waits: u32,
     waits_for_operator: u32,
-    /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
+    /// With elections: the longest time without an acknowledged write after a single fault of the RW, by fault.
     outage_ms_max: BTreeMap<String, u64>,
     committed: usize,
     strong_reads: usize,

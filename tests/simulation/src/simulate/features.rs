@@ -65,6 +65,8 @@ pub(super) enum Feature {
     Move,
     /// The cluster is replaced by a restore of its archive, or of one data directory
     Restore,
+    /// Every node has `election_timeout`; without `etcd`, the voters then start elections themselves
+    ElectionTimeout,
 }
 
 /// When a seed can have a feature.
@@ -94,6 +96,7 @@ impl Feature {
             Offload => Rule { needs: &[Eviction, Archive], ..often(70) },
             ClusterRollback => Rule { needs: &[Offload], excludes: &[FormatUpgrade], ..often(50) },
             Damage => Rule { needs_replicas: true, ..often(35) },
+            ElectionTimeout => Rule { needs_replicas: true, ..often(50) },
         }
     }
 }
@@ -157,6 +160,11 @@ impl Features {
 
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.enabled.contains(&feature)
+    }
+
+    /// Whether the original cluster fails over automatically.
+    pub(super) fn has_elections(&self) -> bool {
+        self.has(Feature::Etcd) || self.has(Feature::ElectionTimeout)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Feature> {

@@ -37,9 +37,9 @@ pub(crate) struct Outcome {
     pub(crate) liveness_checks: u32,
     /// The turns in which the cluster waited for an absent member instead, because a write could have been lost.
     pub(crate) justified_waits: u32,
-    /// The turns without etcd in which the role moved to a node that a fault then kept from serving.
+    /// The turns without elections in which the role moved to a node that a fault then kept from serving.
     pub(crate) waits_for_operator: u32,
-    /// With etcd: the longest time without an acknowledged write after a single fault of the RW, by fault.
+    /// With elections: the longest time without an acknowledged write after a single fault of the RW, by fault.
     pub(crate) outage_ms: BTreeMap<String, u64>,
     /// The violations that were found. Empty if the seed passed.
     pub(crate) wrong: Vec<String>,

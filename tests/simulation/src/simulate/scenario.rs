@@ -19,6 +19,7 @@ mod read_leases;
 mod retention;
 mod settings;
 mod shared_storage;
+mod silent_rw;
 mod site;
 mod testbed;
 
@@ -68,6 +69,8 @@ const LEASE: Duration = Duration::from_millis(100);
 
 /// Short, because simulated time costs CPU time.
 const ETCD_TTL: Duration = Duration::from_secs(2);
+/// The slower cases of an election take five timeouts, which is as long as they take with etcd.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
 struct Cluster {
     chance: Rng,
@@ -146,7 +149,7 @@ impl Cluster {
             ReadLeases::default()
         };
         // No partition breaks a shared memory link.
-        let is_all_tcp = features.has(Feature::Etcd) && chance.u32(..4) > 0;
+        let is_all_tcp = features.has_elections() && chance.u32(..4) > 0;
         let transports = read_leases
             .requested
             .map(|holds| if chance.bool() || holds || is_all_tcp { "tcp" } else { "shm" });
@@ -176,15 +179,15 @@ impl Cluster {
     }
 
     async fn run_workload(&mut self, mut load: Load, plan: &Plan) -> Result<(), String> {
-        let uses_etcd = self.has(Feature::Etcd);
-        if uses_etcd {
+        if self.has(Feature::Etcd) {
             self.start_etcd();
         }
         if self.has(Feature::Archive) {
             std::fs::create_dir(shared_storage::ARCHIVE).expect("cannot create a directory");
         }
-        // Faults last for several TTLs with etcd, so its clients pause for longer.
-        let ms = |ms| Duration::from_millis(ms) * if uses_etcd { 5 } else { 1 };
+        // With elections, faults last for several seconds, so the clients pause for longer.
+        let slowdown = if self.has_elections() { 5 } else { 1 };
+        let ms = |ms| Duration::from_millis(ms) * slowdown;
         for node in 0..NODES {
             self.is_bootstrapping = node == 0;
             self.spawn(node);
@@ -291,6 +294,7 @@ impl Cluster {
                 self.recover_application(load).await?;
             }
         }
+        self.check_wait_for_silent_rw(load).await?;
         self.check_application_follows(load).await?;
         // The clients need an RW to settle their last writes.
         self.sample_lease_reads().await;

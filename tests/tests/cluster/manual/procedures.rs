@@ -18,6 +18,7 @@ mod aborted_promotion;
 mod archive_repair;
 mod backup;
 mod disk;
+mod elections;
 mod etcd;
 mod history;
 mod lost_quorum;

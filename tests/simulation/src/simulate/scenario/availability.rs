@@ -1,6 +1,6 @@
 //! Describes the injected faults, for the shared decision whether the cluster must serve.
 
-use headwater_harness::internal::{Ability, Conditions};
+use headwater_harness::internal::{Ability, Conditions, FaultTestbed};
 use headwater_protocol::status::NodeReport;
 
 use super::doubt::log_end;
@@ -11,7 +11,7 @@ use crate::kernel::{self, ProcessState};
 impl Cluster {
     /// The cluster as `faults` have left it, if node `rw` has the role.
     pub(super) fn conditions(&self, rw: usize, faults: &[Fault]) -> Conditions {
-        let mut conditions = Conditions::healthy(NODES, self.features.commit, self.etcd.is_some());
+        let mut conditions = Conditions::healthy(NODES, self.features.commit, self.has_elections());
         conditions.rw = rw;
         conditions.is_promoting = faults.contains(&Fault::Promotion);
         conditions.uses_shared_memory = self.transports.contains(&"shm");
@@ -43,10 +43,10 @@ impl Cluster {
         }
     }
 
-    /// F17. Without etcd, a torn log moves the role away from the `earlier` RW and back. Returns the node that has it now.
+    /// F17. Without elections, a torn log moves the role away from the `earlier` RW and back. Returns the node that has it now.
     pub(super) fn expected_rw(&self, earlier: usize, reports: &[NodeReport]) -> usize {
         let latest = reports.iter().filter_map(log_end).max_by_key(|end| end.epoch);
-        let Some(latest) = latest.filter(|_| self.etcd.is_none()) else { return earlier };
+        let Some(latest) = latest.filter(|_| !self.has_elections()) else { return earlier };
         let mut members = reports.iter().flat_map(|report| &report.members.nodes);
         let rw = members.find(|member| member.node == latest.rw);
         rw.and_then(|rw| (0..NODES).find(|node| self.site.address(*node) == rw.address)).unwrap_or(earlier)

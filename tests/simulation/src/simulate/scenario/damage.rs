@@ -126,7 +126,7 @@ impl Cluster {
         }
         for (index, node) in stopped.into_iter().enumerate() {
             self.rest(0..if index > 0 { 3000 } else { 1 }).await;
-            if index == NODES - 1 && self.etcd.is_none() && self.chance.bool() {
+            if index == NODES - 1 && !self.has_elections() && self.chance.bool() {
                 // An operator promotes a node without waiting for the recovery.
                 self.promote_as_operator().await;
             }

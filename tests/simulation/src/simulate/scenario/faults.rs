@@ -96,7 +96,7 @@ enum Limit {
     OnlySwitchovers,
     /// No host loses power. A promotion waits for an RW that has only crashed.
     KeepsPower,
-    /// With etcd, any fault can replace the RW, so all faults affect the same node.
+    /// With elections, any fault can replace the RW, so all faults affect the same node.
     OneNode,
     /// The alternative to `OneNode`: no fault ends a process.
     NoCrash,
@@ -123,7 +123,7 @@ impl Cluster {
             if faults.len() == count {
                 break;
             }
-            let leases = [1, 10, 30][self.chance.usize(..if self.etcd.is_some() { 3 } else { 2 })];
+            let leases = [1, 10, 30][self.chance.usize(..if self.has_elections() { 3 } else { 2 })];
             self.rest(0..leases * LEASE.as_millis() as u64).await;
             // A supervisor may have restarted a node by now.
             if self.chance.bool() {
@@ -149,7 +149,7 @@ impl Cluster {
         {
             self.key_restored_at = Instant::now() + 2 * ETCD_TTL;
         }
-        if is_same_rw || self.etcd.is_none() || faults.contains(&Fault::Promotion) {
+        if is_same_rw || !self.has_elections() || faults.contains(&Fault::Promotion) {
             return Ok(());
         }
         self.outcome.failovers += 1;
@@ -165,7 +165,7 @@ impl Cluster {
         match self.features.commit {
             CommitMode::Local => Limit::OnlySwitchovers,
             CommitMode::Flushed(_) => Limit::None,
-            _ if self.etcd.is_some() => [Limit::OneNode, Limit::NoCrash][self.chance.usize(..2)],
+            _ if self.has_elections() => [Limit::OneNode, Limit::NoCrash][self.chance.usize(..2)],
             _ if !self.promotions.is_empty() || self.chance.bool() => Limit::KeepsPower,
             _ => Limit::OnlySwitchovers,
         }
@@ -224,8 +224,8 @@ impl Cluster {
             }
             Fault::Blackout => self.black_out(),
             Fault::BlackoutThenOneIsDown | Fault::BlackoutWhileOneIsDown => {
-                // Only etcd replaces an RW that stays down, and only an RO can be absent while writes continue.
-                let may_be_rw = self.etcd.is_some() && fault == Fault::BlackoutThenOneIsDown;
+                // Only an election replaces an RW that stays down, and only an RO can be absent while writes continue.
+                let may_be_rw = self.has_elections() && fault == Fault::BlackoutThenOneIsDown;
                 let down = if !may_be_rw && self.rw().await == Some(node) { other } else { node };
                 if fault == Fault::BlackoutWhileOneIsDown {
                     self.kill(down);
@@ -309,7 +309,7 @@ impl Cluster {
         (0..NODES).for_each(|node| self.lose_power(node));
     }
 
-    fn lose_power(&mut self, node: usize) {
+    pub(super) fn lose_power(&mut self, node: usize) {
         self.kill(node);
         kernel::lose_power(self.site.host(node));
     }

@@ -7,7 +7,7 @@ use futures_util::future::select_all;
 use headwater_client::{Cas, ClientError};
 use headwater_harness::cluster::Node;
 use headwater_harness::health;
-use headwater_harness::internal::{Explanation, LivenessCheck};
+use headwater_harness::internal::{Explanation, FaultTestbed, LivenessCheck};
 use headwater_harness::load::Load;
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Seqno, ShardName};
@@ -16,8 +16,9 @@ use tracing::info;
 
 use super::catch_up::CatchUp;
 use super::faults::Fault;
-use super::{Cluster, ETCD_TTL, LEASE};
+use super::{Cluster, ELECTION_TIMEOUT, ETCD_TTL, LEASE};
 use crate::kernel;
+use crate::simulate::features::Feature;
 
 /// The pause between two writes of a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +27,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest outage after the RW's process has ended.
 const CRASH_OUTAGE_MAX: Duration = Duration::from_secs(2);
+/// The same with `election_timeout`, after the RW has fallen silent. It leaves no time to wait for an etcd lease.
+const SILENCE_OUTAGE_MAX: Duration = ELECTION_TIMEOUT.saturating_add(Duration::from_millis(1500));
 /// The same after any other single fault.
 const OUTAGE_MAX: Duration = ETCD_TTL.saturating_add(Duration::from_secs(3));
 /// The same with the default TTL. A flush does not get shorter with the TTL, and a write may wait for several.
@@ -35,7 +38,7 @@ const SLOW_DISK_OUTAGE_MAX: Duration = Duration::from_secs(8);
 enum Wait {
     /// It needs an absent member, without which an acknowledged write could be lost.
     WriteAtRisk,
-    /// Without etcd, the role has moved to a node that an injected fault keeps from serving, so the cluster needs an operator.
+    /// Without elections, the role has moved to a node that an injected fault keeps from serving, so the cluster needs an operator.
     RwLost,
 }
 
@@ -49,11 +52,11 @@ impl Cluster {
     ) -> Result<Option<Duration>, String> {
         // Some faults take effect only after a lease has expired, or a segment has filled up.
         let longest = match faults {
-            _ if self.etcd.is_none() => LEASE * 10,
+            _ if !self.has_elections() => LEASE * 10,
             [Fault::FullDisk] => ETCD_TTL * 4,
             _ => ETCD_TTL * 3 / 2,
         };
-        let is_single = self.etcd.is_some() && faults.len() == 1;
+        let is_single = self.has_elections() && faults.len() == 1;
         let hold = if is_single || self.chance.bool() { longest } else { LEASE.mul_f64(self.chance.f64()) };
         if !self.conditions(rw, faults).must_serve() {
             sleep(hold.mul_f64(self.chance.f64())).await;
@@ -78,6 +81,7 @@ impl Cluster {
         let limit = match faults {
             _ if !is_single => return Ok(None),
             [Fault::Kill | Fault::PowerLoss] => CRASH_OUTAGE_MAX,
+            [Fault::Pause] if self.has(Feature::ElectionTimeout) => SILENCE_OUTAGE_MAX,
             // These consist of several failures.
             [Fault::Promotion | Fault::KillInFileChange | Fault::PowerLossAfterCrash] => return Ok(None),
             [only] if only.is_blackout() => return Ok(None),
@@ -117,7 +121,7 @@ impl Cluster {
         let reports = self.log_statuses().await;
         let conditions = self.conditions(self.expected_rw(rw, &reports), faults);
         let needed_ros = usize::from(self.features.commit.replicas());
-        if self.etcd.is_none() && conditions.viable_groups().is_empty() {
+        if !self.has_elections() && conditions.viable_groups().is_empty() {
             Explanation::JustifiedWait(Wait::RwLost)
         } else if self.must_wait(&conditions, faults).await {
             Explanation::JustifiedWait(Wait::WriteAtRisk)

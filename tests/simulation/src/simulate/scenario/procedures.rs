@@ -205,7 +205,9 @@ impl Cluster {
         if !in_order {
             self.kill(rw);
         }
-        if self.etcd.is_some() {
+        // Without etcd, the voters elect only an RW that could commit.
+        let ros_can_commit = usize::from(self.features.commit.replicas()) < NODES - 1;
+        if self.etcd.is_some() || (self.has_elections() && ros_can_commit) {
             eventually("another RW is elected", async || self.rw().await).await;
         } else {
             let promoted = self.client().promote(&Promotion { in_order, ..Promotion::default() }).await;

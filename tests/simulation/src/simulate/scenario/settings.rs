@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use headwater_harness::accidents::Testbed;
 
-use super::{Cluster, ETCD_TTL, LEASE, NODES, idle, retention, shared_storage};
+use super::{Cluster, ELECTION_TIMEOUT, ETCD_TTL, LEASE, NODES, idle, retention, shared_storage};
 use crate::simulate::features::Feature;
 
 /// Above what the clients other than the quota's filler keep.
@@ -45,6 +45,9 @@ impl Cluster {
         if self.etcd.is_some() {
             set("etcd", self.site.etcd_address().to_string());
             set("etcd-ttl", format!("{}s", ETCD_TTL.as_secs()));
+        }
+        if self.has(Feature::ElectionTimeout) {
+            set("election-timeout", format!("{}ms", ELECTION_TIMEOUT.as_millis()));
         }
         if self.has(Feature::FormatUpgrade) && self.is_bootstrapping {
             set("log-format-max", "2".into());

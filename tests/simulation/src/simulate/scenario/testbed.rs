@@ -16,6 +16,7 @@ use tracing::info;
 
 use super::{Cluster, NODES, NODES_MAX};
 use crate::kernel::{self, Faults, ProcessState};
+use crate::simulate::features::Feature;
 
 /// Holds a snapshot until it becomes a host's disk.
 const SNAPSHOT: &str = "snapshot";
@@ -101,8 +102,9 @@ impl Testbed for Cluster {
 }
 
 impl FaultTestbed for Cluster {
-    fn has_etcd(&self) -> bool {
-        self.etcd.is_some()
+    /// A drill may lack the etcd of its original.
+    fn has_elections(&self) -> bool {
+        self.etcd.is_some() || self.has(Feature::ElectionTimeout)
     }
 
     fn break_link(&mut self, from: usize, to: usize, link: Link) {

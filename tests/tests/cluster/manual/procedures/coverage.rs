@@ -17,6 +17,7 @@ const TESTED: &[(&str, &str, &[&str])] = &[
     ("cluster.md", "Membership", &["restarts"]),
     ("cluster.md", "Addresses", &["restarts"]),
     ("cluster.md", "Disk", &["disk"]),
+    ("elections.md", "Move a running cluster to or from etcd", &["elections"]),
     ("etcd.md", "Automatic failover with etcd", &["etcd"]),
     ("etcd.md", "TLS and authentication", &["etcd"]),
     ("etcd.md", "Outages", &["etcd"]),
@@ -58,6 +59,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 const DESCRIPTIONS: &[(&str, &[&str])] = &[
     ("backup.md", &["Backup and restore"]),
     ("cluster.md", &["Running a cluster", "Status"]),
+    ("elections.md", &["Automatic failover", "Timing", "Other effects"]),
     ("history.md", &["Querying the files"]),
     ("monitoring.md", &["Monitoring", "Problems", "Embedded replicas", "Data browser"]),
     ("runbooks.md", &["Runbooks"]),

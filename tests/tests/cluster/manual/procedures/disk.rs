@@ -169,6 +169,7 @@ async fn a_stalled_rw_hands_over(site: &mut Site, hosts: &Hosts) {
 async fn a_stalled_rw_is_replaced_without_etcd(site: &mut Site, hosts: &Hosts) {
     site.stop_all().await;
     site.set_everywhere("etcd", "off");
+    site.set_everywhere("election_timeout", "off");
     site.start(&ALL).await;
     let rw = site.until_healthy().await;
     hosts[rw].set_disk_hangs(true);

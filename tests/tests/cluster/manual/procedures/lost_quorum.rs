@@ -21,7 +21,7 @@ async fn lose_an_ro_and_the_rw(site: &mut Site) -> [usize; 3] {
 async fn one_node_returns(site: &mut Site) {
     let [ro, rw, _] = lose_an_ro_and_the_rw(site).await;
     site.start(&[ro]).await;
-    if !site.nodes[ro].uses_etcd() {
+    if !site.nodes[ro].has_elections() {
         site.run(section().code("headwater promote")).await;
     }
     site.append().await;

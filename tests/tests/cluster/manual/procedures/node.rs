@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 /// Small limits, so that little data is evicted and archived. Nodes on separate hosts replicate over TCP, and the HTTP
-/// API lets a test read from one particular node.
-const SETTINGS: [(&str, &str); 7] = [
+/// API lets a test read from one particular node. The tests share a machine, which can pause a node for longer than the
+/// recommended election timeout.
+const SETTINGS: [(&str, &str); 8] = [
+    ("election_timeout", "5s"),
     ("evict_above", "64KiB"),
     ("ring_bytes", "4MiB"),
     ("segment_bytes", "1MiB"),
@@ -84,6 +86,10 @@ impl Node {
 
     pub(super) fn uses_etcd(&self) -> bool {
         !self.is_off("etcd")
+    }
+
+    pub(super) fn has_elections(&self) -> bool {
+        self.uses_etcd() || !self.is_off("election_timeout")
     }
 
     fn is_off(&self, key: &str) -> bool {

@@ -31,7 +31,7 @@ async fn replace(site: &mut Site, which: Old, address: Address) {
         }
         Old::FailedRw => {
             site.kill(rw).await;
-            if !site.nodes[rw].uses_etcd() {
+            if !site.nodes[rw].has_elections() {
                 site.run(section.code("headwater promote")).await;
             }
             site.rw().await;

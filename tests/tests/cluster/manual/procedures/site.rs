@@ -19,7 +19,8 @@ use crate::manual::terminal::Terminal;
 
 pub(super) const ARCHIVE: &str = "/mnt/backup/headwater";
 pub(super) const ALL: [usize; 4] = [0, 1, 2, 3];
-pub(super) const WITHOUT_ETCD: [(&str, &str); 1] = [("etcd", "off")];
+/// Only an operator promotes a node.
+pub(super) const WITHOUT_ETCD: [(&str, &str); 2] = [("etcd", "off"), ("election_timeout", "off")];
 
 /// The operator's defaults. The deadline allows for a loaded machine.
 const ADMIN: &str = r#"
@@ -248,7 +249,7 @@ impl Site {
         let rw = self.until_healthy().await;
         self.assert_data().await;
         self.kill(rw).await;
-        if !self.nodes[rw].uses_etcd() {
+        if !self.nodes[rw].has_elections() {
             self.run(Section::new("runbooks.md", "Repair replication").code("headwater promote")).await;
         }
         self.append().await;

@@ -140,7 +140,9 @@ async fn an_ro_cannot_reach_the_socket(site: &mut Site) {
 
 #[tokio::test]
 async fn corrupt_files_and_the_wrong_transport() {
-    let Some(mut site) = Site::open(&[WITHOUT_ETCD[0], ("ring_bytes", "256KiB")]).await else { return };
+    let Some(mut site) = Site::open(&[&WITHOUT_ETCD[..], &[("ring_bytes", "256KiB")]].concat()).await else {
+        return;
+    };
     the_rw_quarantines_its_log(&mut site).await;
     a_corrupt_log_keeps_the_ros_from_attaching(&mut site).await;
     the_node_state_is_corrupt(&mut site).await;

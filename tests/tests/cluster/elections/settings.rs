@@ -1,0 +1,121 @@
+//! A cluster that could not hold a safe election refuses the setting, or reports that.
+
+use std::time::Duration;
+
+use headwater_protocol::status::{ProblemKind, Role};
+use headwater_tests::cluster::{Cluster, Node, eventually};
+use headwater_tests::internal::{ClusterExt, NodeExt, until_cleared};
+
+use super::{ENDLESS_TIMEOUT, FIRST, FLUSHED, finish, start, start_load, until_all_follow, until_served};
+use crate::fixtures::failover::append;
+
+/// Waits until `headwater status` says that `node` finds `election_timeout` without effect.
+async fn until_reported(node: &Node) {
+    node.until_problem(ProblemKind::FailoverImpossible).await;
+    eventually("the status names the setting", async || {
+        let (_, status) = node.cli("status").json().await;
+        let mut problems = status["problems"].as_array()?.iter();
+        let is_it = |problem: &serde_json::Value| {
+            problem["problem"] == "failover-impossible"
+                && problem["address"] == node.address()
+                && problem["detail"].as_str().unwrap().contains("election_timeout")
+        };
+        problems.any(is_it).then_some(())
+    })
+    .await;
+}
+
+/// Kills the RW, which the ROs would replace at once if they could, and then promotes one of them by command.
+async fn assert_only_a_command_promotes(cluster: &mut Cluster) {
+    let lsn = append(&cluster.client().await, "before").await;
+    cluster.rw.on_an_ros_disk(lsn).await;
+    cluster.rw.kill();
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    for ro in &cluster.ros {
+        let status = ro.status().await;
+        assert!(status.role == Role::Ro && status.pledged <= FIRST, "{status:#?}");
+    }
+    cluster.ros[0].cli("promote").expect_json(0).await;
+    cluster.rw.start().await;
+    until_all_follow(cluster, FIRST).await;
+    append(&cluster.client().await, "after").await;
+    cluster.assert_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_is_refused_until_the_nodes_restart_without_the_setting() {
+    let mut cluster = Cluster::stopped(&["shm", "tcp"]);
+    cluster.rw.set_flags(&[("commit", "local"), ENDLESS_TIMEOUT]).spawn();
+    assert!(!cluster.rw.exited().await.success());
+    assert!(cluster.rw.log().contains("--election-timeout): needs `etcd`"), "{}", cluster.rw.log());
+
+    cluster.set_all(&[FLUSHED, ENDLESS_TIMEOUT]).start_all().await;
+    cluster.until_all_count().await;
+    let load = start_load(&cluster).await;
+    let (code, refusal) = cluster.rw.cli("commit-mode local").json().await;
+    assert!(code != 0 && refusal.to_string().contains("election_timeout"), "{code}: {refusal}");
+    assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
+
+    for node in cluster.ros.iter_mut().chain([&mut cluster.rw]) {
+        node.shut_down().await;
+        node.unset("election-timeout").start().await;
+    }
+    until_all_follow(&cluster, FIRST).await;
+    cluster.rw.cli("commit-mode local").expect_json(0).await;
+    assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "local");
+
+    // The stored mode overrides the `commit` setting, so the node starts.
+    cluster.rw.shut_down().await;
+    cluster.rw.set_flags(&[ENDLESS_TIMEOUT]).start().await;
+    until_reported(&cluster.rw).await;
+    finish(&cluster, load).await;
+}
+
+/// Each change silences the RW for 1.25 leases, which is longer than the timeout.
+#[tokio::test(flavor = "multi_thread")]
+async fn f21_a_change_of_the_commit_mode_starts_no_election() {
+    let cluster = start(&[FLUSHED, ("election-timeout", "5s"), ("lease", "6s")]).await;
+    let load = start_load(&cluster).await;
+    let mut epoch = FIRST;
+    for mode in ["flushed:2", "received:1"] {
+        cluster.rw.cli(&format!("commit-mode {mode}")).expect_json(0).await;
+        epoch = epoch.next();
+        assert_eq!(until_all_follow(&cluster, FIRST).await, ("rw".into(), epoch));
+        cluster.until_all_count().await;
+        until_served(&load).await;
+    }
+    finish(&cluster, load).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_mode_local_is_reported_and_allows_no_election() {
+    let mut cluster = start(&[("election-timeout", "500ms")]).await;
+    until_reported(&cluster.rw).await;
+    assert_only_a_command_promotes(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_rw_without_the_setting_is_reported_and_allows_no_election() {
+    let mut cluster = Cluster::start(&[FLUSHED], &[]).await;
+    for transport in ["shm", "tcp"] {
+        cluster.add_ro_with(transport, &[FLUSHED, ("election-timeout", "500ms")]).await;
+    }
+    cluster.until_all_count().await;
+    for ro in &cluster.ros {
+        until_reported(ro).await;
+    }
+    assert_only_a_command_promotes(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_voters_are_reported_until_a_third_joins() {
+    let flags = [FLUSHED, ENDLESS_TIMEOUT];
+    let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
+    cluster.until_all_count().await;
+    until_reported(&cluster.rw).await;
+    cluster.add_ro_with("tcp", &flags).await;
+    for node in cluster.nodes() {
+        until_cleared(node, ProblemKind::FailoverImpossible).await;
+    }
+    append(&cluster.client().await, "one").await;
+}

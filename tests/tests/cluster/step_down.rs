@@ -1,0 +1,57 @@
+//! An RW that steps down keeps its state, and a switchover reports the pause of writes.
+
+use std::time::Duration;
+
+use headwater_protocol::status::Role;
+use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::internal::{ClusterExt, NodeExt};
+
+use crate::fixtures::failover::append;
+
+const RECOVERY: &str = "log recovered";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switchovers_under_load_reload_no_state() {
+    let mut cluster = Cluster::start(&[("commit", "flushed:1")], &["tcp", "tcp"]).await;
+    cluster.until_all_count().await;
+    let load = cluster.failover_load(100).await;
+    // Every commit of the next RW now needs the previous one.
+    cluster.ros[1].kill();
+    for target in [&cluster.ros[0], &cluster.rw, &cluster.ros[0]] {
+        let promoted = target.cli(&format!("switchover --to {}", target.address())).expect_json(0).await;
+        assert_eq!(promoted["whole"], true);
+        append(&target.client(PATIENCE).await, "after a switchover").await;
+    }
+    load.stop().await;
+    for node in [&cluster.rw, &cluster.ros[0]] {
+        assert!(!node.log().contains(RECOVERY), "{}", node.log());
+    }
+
+    // The files that it has continued from memory hold the same state.
+    cluster.rw.restart().await;
+    cluster.rw.logged(RECOVERY).await;
+    cluster.ros[1].start().await;
+    cluster.assert_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reported_pause_lasts_until_the_new_rw_commits() {
+    const STALL: Duration = Duration::from_secs(2);
+    // The lease is long enough to pause the previous RW before its successor serves.
+    let cluster = Cluster::start(&[("commit", "flushed:1"), ("lease", "3s")], &["tcp"]).await;
+    cluster.until_all_count().await;
+    let (previous, next) = (&cluster.rw, &cluster.ros[0]);
+    let stall = async {
+        next.logged("promotion accepted").await;
+        previous.pause();
+        next.until("it is the RW", |status| status.role == Role::Rw).await;
+        tokio::time::sleep(STALL).await;
+        previous.resume();
+    };
+    let (promoted, ()) = tokio::join!(next.cli("switchover").expect_json(0), stall);
+    let lease_wait = Duration::from_millis(3750);
+    assert!(
+        promoted["without_rw_ms"].as_u64().unwrap() >= (lease_wait + STALL).as_millis() as u64,
+        "{promoted}"
+    );
+}
