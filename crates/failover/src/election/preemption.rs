@@ -183,10 +183,11 @@ impl Watchdog {
         // The other ROs lost contact up to a heartbeat later, so three quarters of an election timeout suffice for them.
         let timeout = nodes.first().and_then(|own| self.election_timeout(own));
         let ttl = timeout.filter(|_| fault == Fault::Unreachable).map_or(self.ttl, |timeout| timeout * 3 / 2);
-        let is_replaceable = match fault {
-            Fault::Ended if self.is_keyless() => may_fill_vacancy(nodes),
-            _ => may_preempt(fault, self.epoch, ttl, nodes),
-        };
+        // A survey also finds a holder that no probe reaches, because it has moved (F24).
+        let is_holder_an_ro = nodes.iter().any(|node| node.id == self.id && node.role == NodeRole::Ro);
+        let is_vacant = self.is_keyless() && (fault == Fault::Ended || is_holder_an_ro);
+        let is_replaceable =
+            if is_vacant { may_fill_vacancy(nodes) } else { may_preempt(fault, self.epoch, ttl, nodes) };
         let must_last = is_replaceable && fault == Fault::TooFewFollowers;
         self.replaceable_since = must_last.then(|| self.replaceable_since.unwrap_or(now));
         let wait = (self.ttl / 2).max(REATTACH_GRACE);

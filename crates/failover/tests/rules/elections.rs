@@ -126,6 +126,20 @@ fn f26_the_timeout_runs_from_the_last_contact_with_an_rw_that_permits_it() {
 }
 
 #[test]
+fn f26_restarted_voters_elect_once_the_survey_finds_their_moved_rw() {
+    let restart = |node: &NodeView| {
+        changed(&detached(node), |node| {
+            (node.commit, log(node).catching_up) = (Some(CommitMode::Received(1)), true)
+        })
+    };
+    let nodes = Vec::from_iter(permitted(3, 1).iter().rev().map(restart));
+    let nodes =
+        Vec::from_iter(nodes.iter().map(|node| changed(node, |node| log(node).doubt = Some(Epoch::MAX))));
+    let elects = |nodes| watchdog(Voters).observe_survey(Fault::Unreachable, nodes, TIMEOUT * 9);
+    assert_eq!([&nodes[..2], &nodes[..]].map(elects), [false, true]);
+}
+
+#[test]
 fn f26_a_brief_silence_at_the_other_voter_starts_no_election() {
     let nodes = permitted(3, 1);
     let elects = |silence| {
