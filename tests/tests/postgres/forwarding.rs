@@ -17,7 +17,7 @@ use tokio_postgres::error::SqlState;
 use crate::persist::connect;
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, summary};
-use crate::session::switch_over;
+use crate::session::{promote_with_loss, switch_over};
 
 const FORWARDS: (&str, &str) = ("pg-forward-writes", "on");
 /// Enough for a statement to reach its node. If it takes longer, a test checks less, but does not fail.
@@ -223,17 +223,26 @@ async fn sessions_on_every_node_count_through_switchovers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_transaction_commits_only_if_its_node_keeps_its_log() {
-    let (cluster, mut sessions) = start("local").await;
+    let (mut cluster, mut sessions) = start("local").await;
     for n in 0..3 {
         play(&mut sessions, &format!("{n}: BEGIN; INSERT INTO consensus VALUES ('s{n}', 0, '')")).await;
     }
     switch_over(&cluster, "ro0").await;
     let script = "
-        0: COMMIT => 40001
+        0: COMMIT => COMMIT
         1: COMMIT => COMMIT
         2: COMMIT => COMMIT
-        0: BEGIN; INSERT INTO consensus VALUES ('s3', 0, ''); COMMIT
-        0: SELECT shard FROM consensus ORDER BY 1 => s1; s2; s3";
+        1: BEGIN; INSERT INTO consensus VALUES ('s3', 0, '')";
+    play(&mut sessions, script).await;
+
+    let end = cluster.ros[0].status().await.positions.flushed;
+    cluster.rw.until("it has stored those commits", |status| status.positions.flushed >= end).await;
+    cluster.ros[1].kill();
+    promote_with_loss(&cluster.ros[0], &mut cluster.rw).await;
+    let script = "
+        1: COMMIT => 40001
+        1: BEGIN; INSERT INTO consensus VALUES ('s4', 0, ''); COMMIT
+        1: SELECT shard FROM consensus ORDER BY 1 => s0; s1; s2; s4";
     play(&mut sessions, script).await;
 }
 

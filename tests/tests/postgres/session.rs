@@ -28,6 +28,21 @@ pub(crate) async fn switch_over(cluster: &Cluster, to: &str) {
     cluster.settled(cluster.client().await.promote(&promotion).await.unwrap().epoch).await;
 }
 
+/// Promotes `next` while it lacks a write of `rw`, which then discards its log. The commit mode must be `local`.
+pub(crate) async fn promote_with_loss(rw: &Node, next: &mut Node) {
+    next.kill();
+    let write = "INSERT INTO consensus VALUES ('lost', 0, '')";
+    connect(&rw.pg_address().await).await.batch_execute(write).await.unwrap();
+    rw.pause();
+    next.start().await;
+    let forced = Promotion { force: true, ..Promotion::default() };
+    let epoch = next.client(PATIENCE).await.promote(&forced).await.unwrap().epoch;
+    rw.resume();
+    rw.until("it follows its successor", |status| status.epoch == epoch).await;
+    rw.attached().await;
+    assert!(rw.data_dir().join("diverged-1").is_dir());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_ends_with_the_role_on_which_it_depends() {
     let cluster = Cluster::start_of_equals(&[PG_LISTEN, ("deadline", "5m")], &["shm"]).await;

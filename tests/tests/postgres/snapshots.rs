@@ -10,7 +10,7 @@ use crate::persist::connect;
 use crate::raw::Raw;
 use crate::reads::{load, roomy};
 use crate::script::{COLUMNS, play, sessions, unrecorded};
-use crate::session::switch_over;
+use crate::session::{promote_with_loss, switch_over};
 
 /// There are more shards than a transaction remembers.
 #[tokio::test(flavor = "multi_thread")]
@@ -154,10 +154,9 @@ async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts()
     }
 }
 
-/// The node that steps down recovers its log, and can lose the end of it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_outlasts_a_promotion_but_not_a_step_down() {
-    let cluster = roomy(1).await;
+async fn a_snapshot_outlasts_switchovers_but_not_the_loss_of_writes() {
+    let mut cluster = roomy(1).await;
     let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
     load(&rw, "consensus", 0..300, |n| format!("a\t{n}\t")).await;
     // Only sessions that began on an RO outlive a step-down.
@@ -174,8 +173,14 @@ async fn a_snapshot_outlasts_a_promotion_but_not_a_step_down() {
     switch_over(&cluster, "rw").await;
     let script = "
         2: INSERT INTO consensus VALUES ('a', 300, '')
+        0: SELECT count(*) FROM consensus => 300
+        1: SELECT count(*) FROM consensus => 300";
+    play(&mut sessions, script).await;
+
+    switch_over(&cluster, "ro0").await;
+    promote_with_loss(&cluster.ros[0], &mut cluster.rw).await;
+    let script = "
         0: SELECT count(*) FROM consensus WHERE shard = 'b' => 40001
-        1: SELECT count(*) FROM consensus => 300
         0: ROLLBACK; SELECT count(*) FROM consensus => 301";
     play(&mut sessions, script).await;
     let lost = transaction.query_portal(&portal, 0).await.unwrap_err();

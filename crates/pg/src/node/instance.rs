@@ -1,7 +1,7 @@
 //! Keeps reads that belong together within one instance of the log.
 //!
-//! A node's log only moves forward, also through a promotion or a checkpoint's load. A node that may have to
-//! discard records, because it has stepped down or diverged, builds a new one.
+//! A node's log only moves forward, also through a change of role or a checkpoint's load. A node that may have to
+//! discard records, because it has diverged or stepped down with uncommitted writes, builds a new one.
 
 use headwater_protocol::ShardName;
 use headwater_shard_log::{AsyncLog, Shard, WeakLog};
