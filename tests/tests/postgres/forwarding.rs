@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::{Promotion, ShardName};
 use headwater_protocol::commit::Commit;
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_tests::cluster::{Cluster, eventually};
 use headwater_tests::internal::NodeExt;
 use headwater_tests::internal::flags::PG_LISTEN;
@@ -235,8 +235,10 @@ async fn an_open_transaction_commits_only_if_its_node_keeps_its_log() {
         1: BEGIN; INSERT INTO consensus VALUES ('s3', 0, '')";
     play(&mut sessions, script).await;
 
-    let end = cluster.ros[0].status().await.positions.flushed;
-    cluster.rw.until("it has stored those commits", |status| status.positions.flushed >= end).await;
+    let is_stored = |status: &NodeStatus| {
+        status.replicas.iter().filter(|ro| Some(ro.persisted) >= status.positions.flushed).count() == 2
+    };
+    cluster.ros[0].until("both ROs have stored those commits", is_stored).await;
     cluster.ros[1].kill();
     promote_with_loss(&cluster.ros[0], &mut cluster.rw).await;
     let script = "

@@ -64,7 +64,7 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
         &["0", "1025", "-1", "off", "toml:true", "toml:1.5"],
     ),
     ("embedded_max", &["0 => 0", " 2,000 => 2000", "toml:65535 => 65535"], &["many", "-1", "65536"]),
-    ("retention_every", &["1m => 1m", "off => off"], &["soon", "1ms", "25h"]),
+    ("retention_every election_timeout", &["1m => 1m", "off => off"], &["soon", "1ms", "25h"]),
     ("busy_poll", &["500us => 500us", "1s => 1s", "off => off"], &["on", "1001ms"]),
     ("scrub_every", &["1m => 1m", "off => off"], &["soon", "1ms", "31d"]),
     ("log_format_max", &["1 => 1", "toml:2 => 2"], &["json", "0", "5"]),

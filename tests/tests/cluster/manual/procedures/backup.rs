@@ -55,10 +55,12 @@ async fn restore_a_data_directory(site: &mut Site) {
     site.assert_healthy().await;
 }
 
-/// A node with the cluster's `commit` setting, but without peers, etcd or an archive.
+/// A node with the cluster's `commit` setting, but without peers, elections or an archive.
 fn lone_node() -> Node {
     let mut node = Node::cluster(ALONE, 7620, &[("archive", "none"), ("etcd", "off")]).remove(0);
     node.set("data_dir", ALONE).set("listen", ALONE_ADDRESS).set("peers", ALONE_ADDRESS);
+    let flag = Section::new("backup.md", "Commit mode").code("--election-timeout off");
+    node.set("election_timeout", flag.split_once(' ').unwrap().1);
     node
 }
 
