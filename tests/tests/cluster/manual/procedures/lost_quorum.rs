@@ -1,7 +1,7 @@
 //! "Recover from a lost quorum" in docs/operations/runbooks.md.
 
 use super::section::Section;
-use super::site::{Site, WITHOUT_ETCD};
+use super::site::{Site, VOTERS_ELECT, WITHOUT_ETCD};
 
 fn section() -> Section {
     Section::new("runbooks.md", "Recover from a lost quorum")
@@ -81,6 +81,13 @@ async fn with_etcd() {
 #[tokio::test]
 async fn without_etcd() {
     let Some(mut site) = Site::open(&WITHOUT_ETCD).await else { return };
+    one_node_returns(&mut site).await;
+    an_ro_survives(&mut site).await;
+}
+
+#[tokio::test]
+async fn with_elections_by_the_voters() {
+    let Some(mut site) = Site::open(&VOTERS_ELECT).await else { return };
     one_node_returns(&mut site).await;
     an_ro_survives(&mut site).await;
 }

@@ -1,7 +1,7 @@
 //! "Replace a node" in docs/operations/runbooks.md.
 
 use super::section::Section;
-use super::site::{Site, WITHOUT_ETCD};
+use super::site::{Site, VOTERS_ELECT, WITHOUT_ETCD};
 
 #[derive(Clone, Copy)]
 enum Old {
@@ -66,6 +66,13 @@ async fn with_etcd() {
 async fn without_etcd() {
     let Some(mut site) = Site::open(&WITHOUT_ETCD).await else { return };
     replace(&mut site, Old::Ro, Address::New).await;
+    replace(&mut site, Old::LiveRw, Address::Same).await;
+    replace(&mut site, Old::FailedRw, Address::New).await;
+}
+
+#[tokio::test]
+async fn with_elections_by_the_voters() {
+    let Some(mut site) = Site::open(&VOTERS_ELECT).await else { return };
     replace(&mut site, Old::LiveRw, Address::Same).await;
     replace(&mut site, Old::FailedRw, Address::New).await;
 }

@@ -1,7 +1,7 @@
 //! Restarts, promotions, moves and changes of membership: docs/operations/cluster.md.
 
 use super::section::Section;
-use super::site::{ALL, Site, WITHOUT_ETCD};
+use super::site::{ALL, Site, VOTERS_ELECT, WITHOUT_ETCD};
 
 async fn restart_one_at_a_time(site: &mut Site) {
     let section = Section::new("cluster.md", "Starting and stopping");
@@ -184,4 +184,11 @@ async fn without_etcd() {
     promote(&mut site).await;
     move_the_cluster(&mut site).await;
     move_an_rw_without_peers(&mut site).await;
+}
+
+#[tokio::test]
+async fn with_elections_by_the_voters() {
+    let Some(mut site) = Site::open(&VOTERS_ELECT).await else { return };
+    stop_and_start_all(&mut site).await;
+    move_the_cluster(&mut site).await;
 }

@@ -19,6 +19,8 @@ use crate::manual::terminal::Terminal;
 
 pub(super) const ARCHIVE: &str = "/mnt/backup/headwater";
 pub(super) const ALL: [usize; 4] = [0, 1, 2, 3];
+/// The voters elect the next RW by themselves.
+pub(super) const VOTERS_ELECT: [(&str, &str); 1] = [("etcd", "off")];
 /// Only an operator promotes a node.
 pub(super) const WITHOUT_ETCD: [(&str, &str); 2] = [("etcd", "off"), ("election_timeout", "off")];
 
