@@ -10,8 +10,8 @@ use headwater_protocol::text::{Message, needs_escape};
 use headwater_settings::{InvalidValue, number};
 
 /// Commands that do not connect to an existing cluster.
-const OFFLINE: [&str; 9] =
-    ["wal", "restore", "archive", "user", "demo", "chaos", "check-rdma", "completions", "man"];
+const OFFLINE: [&str; 11] =
+    ["init", "dev", "wal", "restore", "archive", "user", "demo", "chaos", "check-rdma", "completions", "man"];
 
 /// Parses a positive `--limit`.
 pub(crate) fn limit(text: &str) -> Result<u64, InvalidValue> {

@@ -1,5 +1,6 @@
 //! The flags that select a cluster, and the connection to it.
 
+mod node_file;
 mod settings;
 
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use headwater_settings::{DEFAULT_PORT, duration, number};
 use serde::Deserialize;
 
 use crate::failure::Failure;
+pub(crate) use node_file::NodeFile;
 use settings::Settings;
 
 /// Connection options.
@@ -32,7 +34,7 @@ pub(crate) struct ClusterArgs {
     /// Certificate authorities of the nodes (PEM); enables TLS [env: HEADWATER_TLS_CA]
     #[arg(long, global = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// TOML file with defaults for nodes, user, secret_file, tls_ca, deadline, consistency and from
+    /// TOML file with defaults for nodes, user, secret_file, tls_ca, deadline, consistency and from; or a node's file
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Time limit per operation, including retries [default: 5s]

@@ -3,7 +3,8 @@
 use clap::Command;
 
 /// Each heading and its commands, in their order.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Setup commands", &["dev", "init"]),
     ("Read commands", &["head", "heads", "scan", "shards", "watch", "feed"]),
     ("Write commands", &["append", "cas", "put", "commit", "recreate"]),
     ("Removal commands", &["truncate", "delete", "retention", "erase"]),

@@ -50,6 +50,8 @@ mod status;
 mod counters;
 mod signals;
 mod demo;
+mod dev;
+mod init;
 mod chaos;
 mod bench;
 mod wal;
@@ -139,6 +141,12 @@ enum Command {
     /// Show each node's role, health, log positions and replication lag
     #[command(after_long_help = help!("status"))]
     Status(status::StatusArgs),
+    /// Write the settings, secrets and certificates of a new cluster; later, add hosts or renew certificates
+    #[command(after_long_help = help!("init"))]
+    Init(init::InitArgs),
+    /// Run a local cluster for development, with automatic failover and data that survives a restart
+    #[command(after_long_help = help!("dev"))]
+    Dev(dev::DevArgs),
     /// Start three local nodes, run a workload and verify the results
     #[command(after_long_help = help!("demo", "measurements"))]
     Demo(demo::DemoArgs),
@@ -248,6 +256,8 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::Import(args) => import::run(out, cluster, args).await,
         Command::Export(args) => export::run(out, cluster, args).await,
         Command::Status(args) => status::run(out, cluster, args).await,
+        Command::Init(args) => init::run(out, &args),
+        Command::Dev(args) => dev::run(out, &args).await,
         Command::Demo(args) => demo::run(out, args).await,
         Command::Chaos(args) => chaos::run(out, args).await,
         Command::Bench(command) => bench::run(out, cluster, command).await,

@@ -22,6 +22,7 @@ mod history;
 mod problems;
 mod read_leases;
 mod retention;
+mod wait;
 
 /// Arguments of `status`.
 #[derive(Args, Debug)]
@@ -29,6 +30,9 @@ pub(crate) struct StatusArgs {
     /// Refresh every second until interrupted
     #[arg(long)]
     watch: bool,
+    /// Wait up to this long for a status without problems, and fail if there is none
+    #[arg(long, value_name = "TIME", value_parser = headwater_settings::duration, conflicts_with = "watch")]
+    wait: Option<Duration>,
 }
 
 /// What is known of one node.
@@ -47,6 +51,11 @@ struct Report {
 
 /// Shows every node of the cluster: those that were named, and those that they know.
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) -> Result<Exit, Failure> {
+    if let Some(limit) = args.wait {
+        // An invalid setting does not improve with time.
+        cluster.nodes().and(cluster.identity()).and(cluster.deadline())?;
+        return wait::until_healthy(out, cluster, limit).await;
+    }
     let client = cluster.client(ReadFrom::Replicas).await?;
     let mut second = tokio::time::interval(Duration::from_secs(1));
     loop {

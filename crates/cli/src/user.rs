@@ -69,9 +69,7 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
         let why = format!("invalid user name: it must not be empty, contain a colon, or be \"{NODE}\"");
         return Err(Failure::Usage(why));
     }
-    // 244 random bits.
-    let random = [uuid::Uuid::new_v4().into_bytes(), uuid::Uuid::new_v4().into_bytes()].concat();
-    let secret = &URL_SAFE_NO_PAD.encode(random);
+    let secret = &new_secret();
     let (entry, note, text);
     if let Some(path) = &args.file {
         (entry, note) = store::edit(path, |file| {
@@ -100,6 +98,11 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
         out.raw(text.as_bytes())?;
     }
     Ok(Exit::Done)
+}
+
+/// A secret of 244 random bits.
+pub(crate) fn new_secret() -> String {
+    URL_SAFE_NO_PAD.encode([uuid::Uuid::new_v4().into_bytes(), uuid::Uuid::new_v4().into_bytes()].concat())
 }
 
 fn remove(out: Output, name: &str, path: &Path) -> Result<Exit, Failure> {

@@ -5,6 +5,7 @@ mod lease_reads;
 mod local;
 mod namespace;
 mod node;
+pub(crate) mod persistent;
 mod programs;
 mod skip;
 

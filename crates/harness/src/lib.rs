@@ -58,6 +58,7 @@ mod faults;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::accidents::promotions::{make_rw, promote};
+    pub use crate::cluster::persistent::{ClusterEvent, PersistentCluster};
     pub use crate::faults::FaultTestbed;
     pub use crate::faults::availability::{Ability, Conditions, LogEvidence};
     pub use crate::faults::contents::{audited_contents, contents};

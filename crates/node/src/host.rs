@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod certificates;
+pub(crate) mod check;
 pub(crate) mod security;
 mod service_manager;
 

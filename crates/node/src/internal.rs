@@ -5,6 +5,7 @@ use std::sync::Arc;
 use headwater_protocol::status::HealthStatus;
 
 use crate::config::Common;
+pub use crate::host::check::check_host;
 use crate::{Current, Endpoints, Host, Server, ServerError};
 use settings::HostSettings;
 

@@ -25,6 +25,8 @@ use crate::Program;
 /// The default of `etcd_ttl`.
 pub(crate) const ETCD_TTL: Duration = Duration::from_secs(5);
 
+const CHECK_CONFIG: &str = "check-config";
+
 const _: () = assert!(BUSY_POLL_MAX.as_nanos() == headwater_rdma::BUSY_POLL_MAX.as_nanos());
 
 declare_settings! {
@@ -204,6 +206,9 @@ declare_settings! {
         },
     }
     other_fields {
+        /// Whether the command line has `--check-config`.
+        #[serde(skip)]
+        pub(crate) only_checks: bool = false,
         #[serde(flatten)]
         pub(crate) common: Common = Settings::defaults(),
         #[serde(flatten)]
@@ -242,8 +247,15 @@ impl Config {
         };
         let defaults = Config::defaults_for(program);
         let about = format!("A Headwater node. With an empty data directory, it {action}.");
-        let command = clap::Command::new(program.name()).about(about);
+        let check = clap::Arg::new(CHECK_CONFIG).long(CHECK_CONFIG).action(clap::ArgAction::SetTrue);
+        let check =
+            check.help("Check the settings and the files that they name, and exit without starting the node");
+        let command = clap::Command::new(program.name()).about(about).arg(check);
+        let args = Vec::from_iter(args);
+        // No value can be this word: clap rejects a separate value that starts with a dash.
+        let only_checks = args.contains(&format!("--{CHECK_CONFIG}").into());
         let (mut config, given) = load_declared(command, args, variables, &declarations(), &defaults)?;
+        config.only_checks = only_checks;
         config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
         let method = config.elections().map(|elections| elections.method);
         set_election_method(&mut config.rw, method);

@@ -255,6 +255,16 @@ impl headwater_rw_node::LeaderKey for Coordination {
     }
 }
 
+/// Validates the etcd settings and their files. Sends no request.
+pub(crate) async fn check_etcd(config: &Config) -> Result<(), Error> {
+    let endpoints = Vec::from_iter(config.etcd_endpoints().map(str::to_owned));
+    if !endpoints.is_empty() {
+        Coordinator::connect_with(&endpoints, &config.common.cluster, config.etcd_ttl, security(config))
+            .await?;
+    }
+    Ok(())
+}
+
 fn security(config: &Config) -> Security {
     let mut security = Security::default();
     security.user = config.etcd_user.clone();

@@ -7,6 +7,7 @@
 //! keeps its state in memory, and so does an RW that steps down, unless it has uncommitted records.
 
 mod addresses;
+mod check;
 mod commit_mode;
 mod config;
 #[cfg_attr(not(feature = "etcd"), path = "without_etcd.rs")]
@@ -22,6 +23,7 @@ mod peers;
 mod startup;
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -120,11 +122,12 @@ enum Role {
 }
 
 fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError> {
-    if program == Program::Rw && !config.ro.is_voter() {
-        return Err(ConfigError("voter: rw-node is always a voter; start ro-node instead".into()).into());
-    }
-    for (setting, why) in config.warnings() {
-        warn!(setting, why, "suspicious setting");
+    check::check_program(program, &config)?;
+    if config.only_checks {
+        check::check_files(&config)?;
+        // The exit code gives the result, also if standard output is closed.
+        let _ = writeln!(std::io::stdout(), "the settings are valid");
+        return Ok(());
     }
     exit_on_panic();
     raise_open_files();
@@ -144,12 +147,6 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     let dir = match config.common.data_dir() {
         Some(path) => {
             Some(Arc::new(DataDir::open(&path).map_err(|error| ConfigError(format!("data_dir: {error}")))?))
-        }
-        None if program == Program::Rw => {
-            return Err(ConfigError(
-                "data_dir: rw-node needs a data directory, such as --data-dir ./data".into(),
-            )
-            .into());
         }
         None => None,
     };

@@ -21,6 +21,10 @@ pub(crate) enum Affiliation {
     Member(Uuid),
 }
 
+pub(crate) async fn check_etcd(_: &Config) -> Result<(), RunError> {
+    Ok(())
+}
+
 /// Has no values, so no method can be called.
 pub(crate) enum Coordination {}
 

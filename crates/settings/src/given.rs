@@ -85,6 +85,15 @@ impl Given {
 
     /// Adds `text`, the contents of the TOML file at `path`.
     pub fn add_file(&mut self, path: &Path, text: &str) -> Result<(), SettingError> {
+        self.add_from_file(path, text, |_| true)
+    }
+
+    fn add_from_file(
+        &mut self,
+        path: &Path,
+        text: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), SettingError> {
         let text = text.trim_start_matches(crate::file::BOM);
         let line_at = |offset| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
@@ -97,7 +106,7 @@ impl Given {
                 Err(_) => format!("{source}: invalid TOML: {why}"),
             })
         })?;
-        for (name, value) in table {
+        for (name, value) in table.into_iter().filter(|(name, _)| is_wanted(&folded(name.get_ref()))) {
             let source = Source::File(path.into(), line_at(name.span().start));
             let key = self.key(name.get_ref(), &source)?;
             if let Some((_, other @ Source::File(..))) = self.values.insert(key, (Raw::Toml(value), source)) {
@@ -140,7 +149,7 @@ impl Given {
     }
 
     fn key(&self, name: &str, source: &Source) -> Result<&'static str, SettingError> {
-        let folded = name.trim().to_ascii_lowercase().replace('-', "_");
+        let folded = folded(name);
         let advice = match self.known.iter().map(|key| (strsim::osa_distance(key, &folded), *key)).min() {
             Some((0, key)) => return Ok(key),
             Some((1..=2, key)) => format!("did you mean {key}?"),
@@ -202,6 +211,21 @@ impl Given {
         });
         Vec::from_iter(words).join(" ")
     }
+}
+
+/// Like [`Given::add_file`], for the file of another program. Adds only `keys`, which `given` must know.
+pub fn add_some_of_file(
+    given: &mut Given,
+    path: &Path,
+    text: &str,
+    keys: &[&str],
+) -> Result<(), SettingError> {
+    given.add_from_file(path, text, |key| keys.contains(&key))
+}
+
+/// The usual spelling of a setting's name.
+fn folded(name: &str) -> String {
+    name.trim().to_ascii_lowercase().replace('-', "_")
 }
 
 #[cfg(test)]

@@ -48,6 +48,7 @@ mod corrupt_files;
 mod degraded;
 mod deletion;
 mod disk;
+mod init;
 mod durability;
 mod elections;
 mod embedded;

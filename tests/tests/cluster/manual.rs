@@ -3,6 +3,7 @@
 mod builds;
 mod commands;
 mod deploy;
+mod dev;
 mod examples;
 mod failover;
 mod links;

@@ -1,18 +1,22 @@
 //! Merges the connection settings from flags, variables and the `--config` file.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use headwater_protocol::Consistency;
 use headwater_security::Identity;
+use headwater_settings::internal::add_some_of_file;
 use headwater_settings::{Given, SettingError, Source, de, file};
 
-use super::{ClusterArgs, Readers};
+use super::{ClusterArgs, NodeFile, Readers};
 use crate::failure::Failure;
 
 const KEYS: [&str; 7] = ["nodes", "user", "secret_file", "tls_ca", "deadline", "consistency", "from"];
 /// The settings that have a variable. `HEADWATER_DEADLINE` and `HEADWATER_CONFIG` belong to the nodes.
 const VARIABLES: [&str; 4] = ["nodes", "user", "secret_file", "tls_ca"];
+/// The settings that mean the same in a node's file.
+const SHARED_WITH_NODES: [&str; 2] = ["secret_file", "tls_ca"];
 /// Not a flag, because other users of the host can read command lines.
 const SECRET_VARIABLE: &str = "HEADWATER_SECRET";
 
@@ -32,7 +36,11 @@ pub(super) fn ineffective(variable: &str) -> Option<String> {
 
 /// Each value is parsed when a command needs it.
 #[derive(Debug)]
-pub(super) struct Settings(Given);
+pub(super) struct Settings {
+    given: Given,
+    /// Set if `--config` names the file of a node.
+    node_file: Option<NodeFile>,
+}
 
 impl Settings {
     pub(super) fn load(
@@ -40,42 +48,62 @@ impl Settings {
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Settings, Failure> {
         let mut given = Given::new(KEYS);
+        let mut node_file = None;
         if let Some(path) = &args.config {
-            given.add_file(path, &file::read_text(path).map_err(Failure::file("read", path))?)?;
+            let text = file::read_text(path).map_err(Failure::file("read", path))?;
+            // Invalid TOML is reported below, with the name of the client's setting.
+            node_file = NodeFile::parse(path, &text).ok().flatten();
+            match node_file {
+                Some(_) => add_some_of_file(&mut given, path, &text, &SHARED_WITH_NODES)?,
+                None => given.add_file(path, &text)?,
+            }
         }
         given.add_variables(variables, |key| !VARIABLES.contains(&key), |key| key == "user")?;
         given.add_flag("nodes", (!args.nodes.is_empty()).then(|| args.nodes.join(",")));
         given.add_flag("user", args.user.as_ref());
         given.add_flag("secret_file", args.secret_file.as_ref());
         given.add_flag("tls_ca", args.tls_ca.as_ref());
-        Ok(Settings(given))
+        Ok(Settings { given, node_file })
     }
 
     pub(super) fn nodes(&self) -> Result<Vec<String>, SettingError> {
-        let nodes = self.0.get("nodes", de::addresses)?.unwrap_or_default();
+        if let Some(file) = self.node_file.as_ref().filter(|_| !self.given.has("nodes")) {
+            return file.seeds();
+        }
+        let nodes = self.given.get("nodes", de::addresses)?.unwrap_or_default();
         // `--nodes "$UNSET"` must not send a write to the local node.
-        if nodes.is_empty() && matches!(self.0.source("nodes"), Some(Source::Flag(_))) {
-            return Err(self.0.invalid("nodes", "expected at least one HOST or HOST:PORT"));
+        if nodes.is_empty() && matches!(self.given.source("nodes"), Some(Source::Flag(_))) {
+            return Err(self.given.invalid("nodes", "expected at least one HOST or HOST:PORT"));
         }
         Ok(nodes)
     }
 
     pub(super) fn deadline(&self) -> Result<Duration, SettingError> {
-        Ok(self.0.get("deadline", de::duration)?.unwrap_or(Duration::from_secs(5)))
+        Ok(self.given.get("deadline", de::duration)?.unwrap_or(Duration::from_secs(5)))
     }
 
     pub(super) fn consistency(&self) -> Result<Consistency, SettingError> {
-        Ok(self.0.get("consistency", |value| de::parsed(value, str::parse))?.unwrap_or_default())
+        Ok(self.given.get("consistency", |value| de::parsed(value, str::parse))?.unwrap_or_default())
     }
 
     pub(super) fn readers(&self) -> Result<Readers, SettingError> {
-        Ok(self.0.get("from", de::keyword)?.unwrap_or(Readers::Replicas))
+        Ok(self.given.get("from", de::keyword)?.unwrap_or(Readers::Replicas))
+    }
+
+    /// A relative path in the settings file starts at the working directory, or else at that file's directory.
+    fn file(&self, key: &str) -> Result<Option<PathBuf>, SettingError> {
+        let Some(path) = self.given.file(key)? else { return Ok(None) };
+        let beside_settings = match self.given.source(key) {
+            Some(Source::File(settings, _)) if !path.exists() => settings.parent().map(|dir| dir.join(&path)),
+            _ => None,
+        };
+        Ok(Some(beside_settings.filter(|path| path.exists()).unwrap_or(path)))
     }
 
     pub(super) fn identity(&self) -> Result<Identity, Failure> {
-        let Settings(given) = self;
-        let (user, secret_file) =
-            (given.get("user", de::optional_text)?.flatten(), given.file("secret_file")?);
+        let given = &self.given;
+        let user = given.get("user", de::optional_text)?.flatten();
+        let secret_file = self.file("secret_file")?;
         let file_wins =
             secret_file.is_some() && !matches!(given.source("secret_file"), Some(Source::File(..)));
         let secret = std::env::var(SECRET_VARIABLE).unwrap_or_default();
@@ -97,7 +125,7 @@ impl Settings {
             }
             (None, _, None) => identity,
         };
-        match given.file("tls_ca")? {
+        match self.file("tls_ca")? {
             Some(path) => Ok(identity.trusting(&path).map_err(|error| given.invalid("tls_ca", error))?),
             None => Ok(identity),
         }

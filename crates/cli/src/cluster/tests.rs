@@ -31,6 +31,24 @@ fn nodes_come_from_the_flag_the_variable_the_file_or_the_default() {
 }
 
 #[test]
+fn a_nodes_file_gives_its_own_address_and_then_its_peers() {
+    for (file, expected) in [
+        ("listen = 'b'\npeers = 'a,b,c:1'\ncommit = 'flushed 1'", "b:7600 a:7600 c:1"),
+        ("listen = '0.0.0.0:7601'\nadvertise = 'db'\nrw = 'a'", "db:7601 a:7600"),
+        ("listen = '[::]:7601'\nadvertise = 'auto'", "[::1]:7601"),
+        ("listen = '127.0.0.1:0'\nrw = 'a'", "a:7600"),
+        ("Data-Dir = '/data'\nrw = 'off'", "127.0.0.1:7600"),
+    ] {
+        let args = parse(&format!("{file}\ndeadline = '1h'"), &[], &["shards"]).unwrap();
+        assert_eq!(args.nodes().unwrap().join(" "), expected);
+        assert_eq!(args.deadline().unwrap(), Duration::from_secs(5), "that deadline is the node's");
+        assert_eq!(parse(file, &[], &["shards", "--nodes", "x"]).unwrap().nodes().unwrap(), ["x:7600"]);
+    }
+    let mixed = parse("nodes = 'a'\npeers = 'b'", &[], &["shards"]).unwrap_err();
+    assert!(mixed.to_string().contains("unknown setting \"peers\""), "{mixed}");
+}
+
+#[test]
 fn files_and_flags_accept_ordinary_spellings() {
     let file =
         "\u{feff}deadline = '250 MS'\r\nconsistency = 'Bounded 50ms'\r\nFrom = 'RW'\r\ntls-ca = false\r\n";

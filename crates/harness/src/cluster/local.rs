@@ -12,7 +12,7 @@ use crate::wait::POLL_INTERVAL;
 
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 /// A node that has not shut down by then is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One RW and its ROs on ephemeral loopback ports. It records no history, and returns errors where
 /// [`Cluster`](super::Cluster) panics. Dropping it stops the nodes, ROs first, and removes their files.
@@ -141,7 +141,7 @@ impl Member {
     }
 }
 
-fn why_not_ready(report: &NodeReport) -> Option<String> {
+pub(super) fn why_not_ready(report: &NodeReport) -> Option<String> {
     let upstream = report.upstream.as_ref()?;
     if !upstream.connected {
         return Some(format!("{} did not attach to its RW: {}", report.name, upstream.why));
@@ -151,6 +151,6 @@ fn why_not_ready(report: &NodeReport) -> Option<String> {
         .then(|| format!("{} has no read lease: it is {}", report.name, state.name()))
 }
 
-fn failed(node: &Node, why: String) -> LaunchError {
+pub(super) fn failed(node: &Node, why: String) -> LaunchError {
     LaunchError::Node { why, log: node.log_tail(10) }
 }

@@ -100,7 +100,12 @@ impl Node {
     /// Sets the listen address for the next start, and allows unauthenticated clients on it.
     pub fn listen_at(&mut self, address: &str) {
         // It may be one that other hosts reach: in a network of the test's own.
-        self.set("listen", address).set("anonymous", "on");
+        self.set("anonymous", "on").set_address(address);
+    }
+
+    /// Sets the listen address for the next start.
+    pub(super) fn set_address(&mut self, address: &str) {
+        self.set("listen", address);
         self.address = address.into();
     }
 

@@ -1,49 +1,98 @@
-//! The production configuration of docs/operations/deploy.md, from an empty host to a failover.
+//! The first part of docs/operations/deploy.md, from empty hosts to a failover. Each host is a directory.
+//!
+//! `scripts/test-deploy systemd` also runs the part of `install` that needs the package.
 
-use super::commands::blocks;
-use super::examples::SECURITY;
 use super::page::Page;
-use super::read;
+use super::procedures::Section;
 use super::terminal::Terminal;
 
-const CLIENT: &str = "headwater --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --user ann \
-    --secret-file /etc/headwater/ann.secret --tls-ca /etc/headwater/ca.pem --deadline 1m";
+/// Stand-ins for the two remote commands. `install` only copies files, below the host's directory.
+const REMOTE_COMMANDS: &str = r#"
+scp() { mkdir -p hosts/${3%:}/home && cp -r $2 hosts/${3%:}/home; }
+ssh() { (cd hosts/$2/home && DESTDIR=.. "${@:3}" | tee ../output); }
+mkdir -p /mnt/backup/headwater"#;
+
+const ADMIN: &str = "headwater --config cluster/client/client.toml --deadline 50s";
+const ANN: &str = "--user ann --secret-file ann.secret";
 
 pub(super) async fn deploy(page: &mut Page) {
-    page.save_settings().await;
-    create_security_files(&mut page.terminal).await;
-    page.terminal.succeed("mkdir -p /mnt/backup/headwater").await;
-    page.terminal.start_etcd("").await;
-    start(&mut page.terminal).await;
-    page.run_next().await;
+    page.terminal.succeed(REMOTE_COMMANDS).await;
+    page.replace("--wait 1m", "--wait 50s");
+    bootstrap(page).await;
+    add_a_user_and_a_reader(page).await;
+    renew(page).await;
 
     let terminal = &mut page.terminal;
-    terminal.succeed(&format!("{CLIENT} append orders/1 before")).await;
     terminal.kill(0).await;
-    terminal.until_replicating().await;
-    terminal.succeed(&format!("{CLIENT} append orders/1 after")).await;
-    assert_eq!(terminal.succeed(&format!("{CLIENT} scan orders/1 --raw")).await, "beforeafter");
+    terminal.succeed(&format!("{ADMIN} append orders/1 after")).await;
+    // The client's directory works elsewhere, and a node's file works on its host.
+    terminal.succeed("cp -r cluster/client elsewhere").await;
+    for settings in ["elsewhere/client.toml", &settings_of("10.0.0.4")] {
+        let scan = format!("headwater --config {settings} --deadline 50s scan orders/1 --raw");
+        assert_eq!(terminal.succeed(&scan).await, "beforeafter");
+    }
 }
 
-/// The `subjectAltName` for every address of a terminal.
-pub(super) fn certified_hosts() -> String {
-    Vec::from_iter((1..=9).map(|host| format!("IP:10.0.0.{host}"))).join(",")
+async fn bootstrap(page: &mut Page) {
+    let on_the_page = Section::new("deploy.md", "Debian, Ubuntu").commands().into_iter();
+    let on_the_page =
+        Vec::from_iter(on_the_page.skip_while(|command| !command.starts_with("headwater init")));
+    assert!(on_the_page.len() <= 10);
+    page.replace(&on_the_page[0], &format!("{} | sed -n 's/^  //p' >printed", on_the_page[0]));
+    page.run_until("status").await;
+    assert_eq!(Vec::from_iter(page.terminal.succeed("cat printed").await.lines()), on_the_page[1..]);
+    start(&mut page.terminal, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]).await;
+    page.run_next().await;
+    assert_eq!(page.terminal.succeed("find hosts/*/home -mindepth 1; find hosts -name ca.key").await, "");
+
+    // HTTP works with the generated certificates, and forwards a write.
+    let curl = "curl -fsS --cacert cluster/ca.pem";
+    let write =
+        "-u admin:$(cat cluster/client/admin.secret) https://10.0.0.2:7800/v1/shards/orders%2F1 -d before";
+    page.terminal.succeed(&format!("{curl} {write}")).await;
+    let scrape = "-u prometheus:$(cat cluster/prometheus/prometheus.secret) https://10.0.0.3:7800/metrics";
+    assert!(page.terminal.succeed(&format!("{curl} {scrape}")).await.contains("headwater_node_info"));
 }
 
-/// Runs the first two blocks of the security page, with one certificate for all hosts.
-pub(super) async fn create_security_files(terminal: &mut Terminal) {
-    let script = String::from_iter(blocks(&read(SECURITY)).into_iter().take(2).map(|(_, code)| code));
-    let script = script.replace("DNS:localhost", &certified_hosts());
-    terminal.succeed("mkdir -p /etc/headwater").await;
-    let (code, output) = terminal.run("env -C /etc/headwater bash -e", &script).await;
-    assert_eq!(code, 0, "{output}");
+async fn add_a_user_and_a_reader(page: &mut Page) {
+    page.run_until("--renew").await;
+    page.terminal.succeed("for host in hosts/*; do cp cluster/users.toml $host/etc/headwater; done").await;
+    start(&mut page.terminal, &["10.0.0.4"]).await;
+    page.terminal.succeed(&format!("{ADMIN} status --wait 50s")).await;
+    page.terminal.succeed(&format!("{ADMIN} --nodes 10.0.0.4 {ANN} head orders/1")).await;
 }
 
-/// Starts the nodes as their services would. The first one uses the page's settings unchanged.
-async fn start(terminal: &mut Terminal) {
-    let ro = |host| {
-        let own = format!("--name node-{host} --listen 10.0.0.{host}:7600 --data-dir host-{host}");
-        format!("ro-node --config node.toml {own}")
-    };
-    terminal.start(&["rw-node --config node.toml", &ro(2), &ro(3)]).await;
+async fn renew(page: &mut Page) {
+    let served = "openssl s_client -connect 10.0.0.1:7800 -CAfile cluster/ca.pem -x509_strict -verify_return_error \
+        2>/dev/null | openssl x509 | cmp - cluster/10.0.0.1/node.pem";
+    page.terminal.succeed(served).await;
+    page.run_until("scp").await;
+    assert_ne!(page.terminal.run(served, "").await.0, 0);
+    page.run_until("--renew").await;
+    page.run_next().await;
+    page.terminal.until_succeeds(served).await;
+}
+
+fn settings_of(host: &str) -> String {
+    format!("hosts/{host}/etc/headwater/node.toml")
+}
+
+/// Starts each host's node as the service that `install` named, with its paths below the host's directory.
+async fn start(terminal: &mut Terminal, hosts: &[&str]) {
+    let mut commands = Vec::new();
+    for host in hosts {
+        let settings = settings_of(host);
+        terminal.succeed(&move_system_paths(&format!("hosts/{host}"), &settings)).await;
+        let is_first = terminal.succeed(&format!("cat hosts/{host}/output")).await.contains("headwater-rw");
+        let command = format!("{} --config {settings}", if is_first { "rw-node" } else { "ro-node" });
+        terminal.succeed(&format!("{command} --check-config")).await;
+        // The tests share a machine, which can pause a node for longer than the recommended timeout.
+        commands.push(format!("{command} --election-timeout 5s"));
+    }
+    terminal.spawn(&Vec::from_iter(commands.iter().map(String::as_str))).await;
+}
+
+/// The command that makes a settings file name its files and its data below `root`, in the home directory.
+pub(super) fn move_system_paths(root: &str, settings: &str) -> String {
+    format!(r#"sed -Ei 's#"/(etc|var)/#"'$HOME'/{root}/\1/#' {settings}"#)
 }

@@ -65,24 +65,19 @@ async fn quickstart(page: &mut Page) {
     page.terminal.succeed(&format!("ln -s '{}' client", root().join("client").display())).await;
     let worker = format!("'{}'", program("examples/leader_election").display());
     page.replace("target/demo/examples/leader_election", &worker);
-    page.replace("worker-1", "worker-1 &>>~/.log &");
+    page.replace("worker-1 &", "worker-1 &>>~/.log &");
 
-    page.run_until("--name ro0").await;
-    let ro0 = page.run_next().await;
-    page.run_until("eventual").await;
-    page.terminal.until_replicating().await;
     page.run_until("headwater switchover").await;
     until_the_worker_writes(page).await;
-    page.run_until("headwater promote").await;
-    page.terminal.until_replicating().await;
-    page.terminal.stop(1).await;
+    page.run_until("kill").await;
+    page.terminal.until_succeeds("grep -q 'node-2 is the RW' ~/.dev").await;
+    page.terminal.succeed("headwater status --wait 50s").await;
     page.run_until("add workers").await;
     page.run_next().await;
     until_the_worker_writes(page).await;
     assert_eq!(page.terminal.succeed("headwater head orders --raw").await, "two");
     assert!(page.terminal.succeed("headwater head config/workers --raw").await.contains(r#""value":5"#));
-    page.terminal.start(&[&ro0]).await;
-    page.terminal.succeed("ls -d headwater-rw headwater-ro0 headwater-ro1").await;
+    page.terminal.until_succeeds("grep -q 'node-2 restarted' ~/.dev").await;
 }
 
 async fn until_the_worker_writes(page: &mut Page) {

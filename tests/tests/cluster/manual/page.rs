@@ -125,6 +125,10 @@ impl Page {
             self.terminal.start(&[&command]).await;
             return command;
         }
+        if command.starts_with("headwater dev") {
+            self.terminal.start_dev(&command).await;
+            return command;
+        }
         let (code, output) = self.terminal.run(&command, &input).await;
         assert_eq!(code, shown.as_deref().map_or(0, exit_code), "{command}\n{output}");
         if let Some(shown) = shown {

@@ -31,3 +31,5 @@ mod rollback;
 mod rotation;
 mod shared_storage;
 mod troubleshooting;
+
+pub(super) use section::Section;

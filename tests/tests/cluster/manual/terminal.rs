@@ -107,12 +107,27 @@ impl Terminal {
         nodes
     }
 
+    /// Runs `headwater dev` as if it had its own terminal, and waits until it names the RW. Its output is in ~/.dev.
+    pub(super) async fn start_dev(&mut self, command: &str) {
+        // The tests share a machine, which can pause a node for longer than the recommended election timeout.
+        let settings = super::read("crates/cli/src/init/recommended.toml").replace("\"1s\"", "\"30s\"");
+        let dir = self.dir.path().join(command.split_once("--dir ").map_or("headwater-dev", |(_, dir)| dir));
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("node.toml"), settings).unwrap();
+        self.succeed(&format!("{command} >~/.dev 2>>~/.log &")).await;
+        self.until_succeeds("grep -q 'is the RW' ~/.dev").await;
+    }
+
+    /// Repeats a command that changes nothing, until it succeeds.
+    pub(super) async fn until_succeeds(&mut self, command: &str) {
+        eventually(command, async || (self.run(command, "").await.0 == 0).then_some(())).await;
+    }
+
     /// Starts one etcd member, which serves on all of this network's addresses. `$etcd` is its process id.
     pub(super) async fn start_etcd(&mut self, flags: &str) {
         let urls = "--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://127.0.0.1:2379";
         self.succeed(&format!("etcd {urls} {flags} &>>~/.log & etcd=$!")).await;
-        eventually("etcd serves", async || (self.run("etcdctl get key", "").await.0 == 0).then_some(()))
-            .await;
+        self.until_succeeds("etcdctl get key").await;
     }
 
     /// Crashes the running node at that index.

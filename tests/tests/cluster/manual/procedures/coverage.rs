@@ -50,7 +50,10 @@ const TESTED: &[(&str, &str, &[&str])] = &[
 /// Sections whose shell blocks `examples` or the `security` tests run, on a cluster of the page's own.
 const EXAMPLES: &[(&str, &[&str])] = &[
     ("backup.md", &["Restore"]),
-    ("deploy.md", &["Debian, Ubuntu"]),
+    (
+        "deploy.md",
+        &["Debian, Ubuntu", "Add a user", "Add a host", "Renew the certificates", "Change a setting"],
+    ),
     ("read-leases.md", &["Read leases"]),
     ("security.md", &["Enable authentication and TLS"]),
 ];

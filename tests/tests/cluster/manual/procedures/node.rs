@@ -1,11 +1,11 @@
-//! A node of a [`Site`](super::site::Site): its program, and its settings beyond the deployment page's.
+//! A node of a [`Site`](super::site::Site): its program, and its settings beyond those that `headwater init` wrote for its host.
 
 use std::collections::BTreeMap;
 
-/// Small limits, so that little data is evicted and archived. Nodes on separate hosts replicate over TCP, and the HTTP
-/// API lets a test read from one particular node. The tests share a machine, which can pause a node for longer than the
+/// Small limits, so that little data is evicted and archived. Nodes on separate hosts replicate over TCP.
+/// The tests share a machine, which can pause a node for longer than the
 /// recommended election timeout.
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("election_timeout", "5s"),
     ("evict_above", "64KiB"),
     ("ring_bytes", "4MiB"),
@@ -13,7 +13,6 @@ const SETTINGS: [(&str, &str); 8] = [
     ("entry_bytes_max", "64KiB"),
     ("archive_every", "200ms"),
     ("transport", "tcp"),
-    ("http_api", "on"),
 ];
 
 #[derive(Clone)]
@@ -99,6 +98,8 @@ impl Node {
     pub(super) fn command(&self) -> String {
         let flags =
             self.settings.iter().map(|(key, value)| format!(" --{} \"{value}\"", key.replace('_', "-")));
-        format!("{}{} --config node.toml{}", self.environment, self.program, String::from_iter(flags))
+        let (host, _) = self.address().split_once(':').unwrap();
+        let settings = format!("--config cluster/{host}/node.toml{}", String::from_iter(flags));
+        format!("{}{} {settings}", self.environment, self.program)
     }
 }

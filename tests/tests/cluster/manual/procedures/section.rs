@@ -5,7 +5,7 @@ use pulldown_cmark::{Event, Parser, Tag};
 use crate::manual::commands::{blocks, examples, inline_code};
 use crate::manual::read;
 
-pub(super) struct Section {
+pub(in crate::manual) struct Section {
     pub(super) heading: String,
     /// The text up to the next heading of any level.
     pub(super) markdown: String,
@@ -23,13 +23,13 @@ impl Section {
         }))
     }
 
-    pub(super) fn new(page: &str, heading: &str) -> Section {
+    pub(in crate::manual) fn new(page: &str, heading: &str) -> Section {
         let found = Section::all(page).into_iter().find(|section| section.heading == heading);
         found.unwrap_or_else(|| panic!("{page} has no section `{heading}`"))
     }
 
     /// The commands of its shell blocks.
-    pub(super) fn commands(&self) -> Vec<String> {
+    pub(in crate::manual) fn commands(&self) -> Vec<String> {
         examples(&self.markdown).into_iter().map(|example| example.command).collect()
     }
 

@@ -1,4 +1,4 @@
-//! The configuration of docs/operations/deploy.md on a private network, and what an operator does to its nodes.
+//! The configuration that `headwater init` writes, on a private network, and what an operator does to its nodes.
 //!
 //! It has three voters and a non-voter, `flushed 1`, etcd, TLS, users, an archive, evicted history and a client that
 //! keeps writing. The hosts are 10.0.0.1 to 10.0.0.9. Nodes are referred to by their index in [`Site::nodes`].
@@ -8,13 +8,13 @@ use std::time::SystemTime;
 use std::{env, mem};
 
 use headwater_security::Identity;
-use headwater_tests::cluster::{eventually, report_skipped};
+use headwater_tests::cluster::report_skipped;
 use serde_json::Value;
 
 use super::data::Data;
 use super::node::Node;
 use super::section::Section;
-use crate::manual::deploy::create_security_files;
+use crate::manual::deploy::move_system_paths;
 use crate::manual::terminal::Terminal;
 
 pub(super) const ARCHIVE: &str = "/mnt/backup/headwater";
@@ -66,9 +66,8 @@ impl Site {
             data: Data::default(),
             user: "ann",
         };
-        site.write_file("node.toml", &Section::new("deploy.md", "Debian, Ubuntu").block("toml")).await;
         site.write_file("admin.toml", ADMIN).await;
-        create_security_files(&mut site.terminal).await;
+        site.initialize().await;
         site.run(r#"headwater() { command headwater --config ~/admin.toml "$@"; }"#).await;
         site.run(&format!("mkdir -p {ARCHIVE}")).await;
         site.run("headwater user checker --role reader --file /etc/headwater/users.toml >checker.secret")
@@ -82,6 +81,21 @@ impl Site {
         site.until_written().await;
         site.evict_history().await;
         Some(site)
+    }
+
+    /// Has `headwater init` write a directory for each of the nine hosts. A node has the settings, the certificate and
+    /// the key of its host. To keep procedures short, all nodes share the other files, in /etc/headwater.
+    async fn initialize(&mut self) {
+        let etcd = "--etcd 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379";
+        self.run(&format!("headwater init 10.0.0.1 10.0.0.2 10.0.0.3 --archive {ARCHIVE} {etcd}")).await;
+        self.run("headwater init --add-reader 10.0.0.4").await;
+        self.run("printf '10.0.0.%s\\n' {5..9} | xargs -n 1 headwater init --add-voter >/dev/null").await;
+        self.run("mkdir -p /etc/headwater && cp cluster/{secret,users.toml,ca.pem} /etc/headwater").await;
+        let own_files = r"sed -Ei 's#/etc/.*/(node\.(pem|key))#'$host'/\1#' $host/node.toml";
+        self.run(&format!("for host in ~/cluster/10.*; do {own_files}; done")).await;
+        self.run(&move_system_paths(".", "cluster/*/node.toml")).await;
+        let user = "headwater user ann --role writer --shards orders/ --file /etc/headwater/users.toml";
+        self.run(&format!("{user} >/etc/headwater/ann.secret")).await;
     }
 
     /// Prints a step, with a time that relates it to the nodes' logs.
@@ -111,7 +125,7 @@ impl Site {
     /// Repeats a command that changes nothing, until it succeeds.
     pub(super) async fn until_succeeds(&mut self, command: &str) {
         self.note(&format!("until {command}"));
-        eventually(command, async || (self.terminal.run(command, "").await.0 == 0).then_some(())).await;
+        self.terminal.until_succeeds(command).await;
     }
 
     pub(super) async fn write_file(&mut self, path: &str, text: &str) {
