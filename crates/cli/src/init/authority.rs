@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, date_time_ymd,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -83,8 +83,9 @@ impl Authority {
     }
 }
 
+/// P-256 is the curve that every TLS client supports, and the one with the fastest handshakes.
 pub(super) fn new_key() -> Result<KeyPair, Failure> {
-    KeyPair::generate().map_err(failed)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
 pub(super) fn check_validity(valid_for: Duration) -> Result<(), Failure> {

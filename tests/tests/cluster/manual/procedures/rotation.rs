@@ -1,8 +1,8 @@
-//! "Rotate secrets and certificates" in docs/operations/security.md. All nodes share the files in /etc/headwater.
+//! "Rotate secrets and certificates" in docs/operations/security.md. All nodes share the secret, the users and
+//! the CA in /etc/headwater.
 
 use super::section::Section;
 use super::site::Site;
-use crate::manual::deploy::certified_hosts;
 
 /// Runs a command of the page where the files are. It may name a user, so it gets no admin credentials.
 async fn run(site: &mut Site, command: &str) {
@@ -52,13 +52,29 @@ async fn rotate_the_cluster_secret(site: &mut Site) {
 fn creation(file: &str) -> String {
     let commands = Section::new("security.md", "Enable authentication and TLS").commands();
     let command = commands.into_iter().find(|command| command.ends_with(&format!("-out {file}"))).unwrap();
-    command.replace("DNS:localhost", &certified_hosts())
+    let all_hosts = Vec::from_iter((1..=9).map(|host| format!("IP:10.0.0.{host}")));
+    command.replace("DNS:localhost", &all_hosts.join(","))
 }
 
+/// Gives every host the certificate and the key in /etc/headwater.
+const DISTRIBUTE: &str = "for host in ~/cluster/10.*; do cp node.pem node.key $host; done";
+
+/// Signs node.pem again as if it were years old and had 10 days left. Only `openssl ca` can set a start date.
+const BACKDATE: &str = r"work=$(mktemp -d); touch $work/index
+printf '%s\n' '[old]' database=$work/index rand_serial=yes serial=$work/serial policy=any copy_extensions=copy \
+  '[any]' commonName=supplied >$work/config
+openssl x509 -x509toreq -in node.pem -key node.key -copy_extensions copy -out $work/request
+openssl ca -batch -notext -config $work/config -name old -cert ca.pem -keyfile ca.key -md sha256 \
+  -startdate 20200101000000Z -days 10 -in $work/request -outdir $work -out node.pem
+rm -r $work";
+
 async fn renew_the_certificate(site: &mut Site) {
-    run(site, &creation("node.pem").replace("-days 365", "-days 10")).await;
-    site.until_problem(Section::new("security.md", "Certificate expiry").code("certificate-expiring")).await;
+    run(site, "cp ~/cluster/ca.key .").await;
     run(site, &creation("node.pem")).await;
+    run(site, BACKDATE).await;
+    run(site, DISTRIBUTE).await;
+    site.until_problem(Section::new("security.md", "Certificate expiry").code("certificate-expiring")).await;
+    site.run(Section::new("deploy.md", "Renew the certificates").code("headwater init --renew")).await;
     site.assert_recovered().await;
 }
 
@@ -69,6 +85,7 @@ async fn change_the_ca(site: &mut Site) {
     site.restart_writer().await;
     site.restart_each().await;
     run(site, &renamed("node.pem")).await;
+    run(site, DISTRIBUTE).await;
     // Only the new certificate is valid from here on.
     run(site, "sleep 1; cp new-ca.pem next.pem; mv next.pem ca.pem").await;
     site.assert_recovered().await;
