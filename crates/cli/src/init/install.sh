@@ -53,7 +53,7 @@ install_files() {
                 fail "$etc/$file exists and differs, so nothing was changed; move it away to replace it"
         fi
     done
-    install -d -m 755 "$etc"
+    [ -d "$etc" ] || install -d -m 755 "$etc"
     for file in $files; do
         put "$file"
     done
@@ -62,6 +62,8 @@ install_files() {
 start_service() {
     cd /
     runuser -u headwater -- "$role-node" --config "$etc/node.toml" --check-config >/dev/null
+    # An earlier node on this host may have had the other service.
+    systemctl --quiet disable headwater-rw.service headwater-ro.service
     # The first node is not ready until the others have started.
     systemctl --quiet enable --now --no-block "$service"
 }

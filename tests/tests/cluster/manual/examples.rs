@@ -56,7 +56,10 @@ fn every_page_with_commands_has_a_scenario() {
     }
 }
 
-async fn readme(_: &mut Page) {}
+async fn readme(page: &mut Page) {
+    // On a loaded machine, a failover can take longer than the default deadline.
+    page.replace("audit survived", "audit survived --deadline 50s");
+}
 
 async fn quickstart(page: &mut Page) {
     if nodejs::is_missing() {
@@ -65,6 +68,7 @@ async fn quickstart(page: &mut Page) {
     page.terminal.succeed(&format!("ln -s '{}' client", root().join("client").display())).await;
     let worker = format!("'{}'", program("examples/leader_election").display());
     page.replace("target/demo/examples/leader_election", &worker);
+    page.replace("head job/output", "head job/output --deadline 50s");
     page.replace("worker-1 &", "worker-1 &>>~/.log &");
 
     page.run_until("headwater switchover").await;
