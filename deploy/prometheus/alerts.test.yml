@@ -275,3 +275,83 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{instance="unset"}', value: 1 }
+
+  - name: clusters with one name are independent, and each outage pages once
+    interval: 1m
+    input_series:
+      - { series: 'headwater_node_info{job="headwater", instance="a1", cluster="headwater", cluster_id="a", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="headwater", instance="b1", cluster="headwater", cluster_id="b", role="rw"}', values: 1x4 stale }
+      - { series: 'headwater_node_info{job="headwater", instance="b2", cluster="headwater", cluster_id="b", role="ro"}', values: 1x4 stale }
+      - { series: 'headwater_node_info{job="headwater", namespace="well", instance="n", cluster="headwater", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="headwater", namespace="vanished", instance="n", cluster="headwater", role="rw"}', values: 1x4 stale }
+      - { series: 'headwater_node_info{job="headwater-down", instance="n", cluster="headwater", role="rw"}', values: 1x4 stale }
+      - { series: 'up{job="headwater-down", instance="n"}', values: 1x4 0x5 }
+      - { series: 'up{job="headwater-never-seen", instance="m"}', values: _x5 0x5 }
+      - { series: 'up{job="other", instance="m"}', values: 0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace, cluster_id) (ALERTS{severity="page", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname, job, namespace, cluster_id) (ALERTS{severity="page", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterNoWrites", job="headwater", cluster_id="b"}', value: 1 }
+          - { labels: '{alertname="HeadwaterNoWrites", job="headwater", namespace="vanished"}', value: 1 }
+          - { labels: '{alertname="HeadwaterNoWrites", job="headwater-down"}', value: 1 }
+          - { labels: '{alertname="HeadwaterNoWrites", job="headwater-never-seen"}', value: 1 }
+      - expr: count by (job) (ALERTS{alertname="HeadwaterNodeDown", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{job="headwater-down"}', value: 1 }
+          - { labels: '{job="headwater-never-seen"}', value: 1 }
+
+  - name: upgrades, new ROs and replaced clusters do not page; two RWs of any versions do
+    interval: 1m
+    input_series:
+      - { series: 'headwater_node_info{job="old-rw", instance="1", cluster="headwater", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="old-rw", instance="2", cluster="headwater", cluster_id="a", role="ro"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="new-rw", instance="1", cluster="headwater", cluster_id="a", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="new-rw", instance="2", cluster="headwater", role="ro"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="replaced", instance="1", cluster="before", cluster_id="a", role="rw"}', values: 1x2 stale }
+      - { series: 'headwater_node_info{job="replaced", instance="1", cluster="after", cluster_id="b", role="rw"}', values: _x3 1x7 }
+      - { series: 'headwater_node_info{job="pods", pod="p", instance="1", cluster="headwater", cluster_id="a", role="rw"}', values: 1x2 stale }
+      - { series: 'headwater_node_info{job="pods", pod="p", instance="2", cluster="headwater", cluster_id="b", role="rw"}', values: _x3 1x7 }
+      - { series: 'headwater_node_info{job="mixed", instance="1", cluster="headwater", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="mixed", instance="2", cluster="headwater", cluster_id="a", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="split", instance="1", cluster="headwater", cluster_id="a", role="rw"}', values: 1x10 }
+      - { series: 'headwater_node_info{job="split", instance="2", cluster="headwater", cluster_id="a", role="rw"}', values: 1x10 }
+    promql_expr_test:
+      - expr: count by (alertname, job, namespace, cluster_id) (ALERTS{severity="page", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterStaleRw", job="mixed"}', value: 1 }
+          - { labels: '{alertname="HeadwaterStaleRw", job="split", cluster_id="a"}', value: 1 }
+
+  - name: nodes with one instance name in two namespaces are independent, and a gap between epochs is no lag
+    interval: 1m
+    input_series:
+      - { series: 'headwater_commit_replicas{namespace="a", instance="n"}', values: 1x20 }
+      - { series: 'headwater_replica_counts{namespace="a", instance="n", replica="x"}', values: 0x20 }
+      - { series: 'headwater_problem{namespace="a", instance="n", problem="replica-uncounted"}', values: 1x20 }
+      - { series: 'headwater_lag_seconds{namespace="a", instance="n"}', values: 20x20 }
+      - { series: 'headwater_upstream_connected{namespace="a", instance="n"}', values: 1x20 }
+      - { series: 'headwater_position_bytes{namespace="a", instance="n", position="visible"}', values: 1e12x20 }
+      - { series: 'headwater_position_bytes{namespace="a", instance="n", position="archived"}', values: 8x20 }
+      - { series: 'headwater_commit_replicas{namespace="b", instance="n"}', values: 1x20 }
+      - { series: 'headwater_replica_counts{namespace="b", instance="n", replica="x"}', values: 1x20 }
+      - { series: 'headwater_problem{namespace="b", instance="n", problem="replica-uncounted"}', values: 0x20 }
+      - { series: 'headwater_lag_seconds{namespace="b", instance="n"}', values: 20x20 }
+      - { series: 'headwater_upstream_connected{namespace="b", instance="n"}', values: 0x20 }
+      - { series: 'headwater_position_bytes{namespace="b", instance="n", position="visible"}', values: 1e12x20 }
+      - { series: 'headwater_position_bytes{namespace="b", instance="n", position="archived"}', values: 8x20 }
+      - { series: 'headwater_offset_bytes{namespace="b", instance="n", position="visible"}', values: 800x20 }
+      - { series: 'headwater_offset_bytes{namespace="b", instance="n", position="archived"}', values: 8x20 }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="HeadwaterTooFewReplicas", namespace="a"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReplicaDoesNotCount", namespace="a"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReplicaBehind", namespace="a"}', value: 1 }
+          - { labels: '{alertname="HeadwaterArchiveBehind", namespace="a"}', value: 1 }
+          - { labels: '{alertname="HeadwaterReplicaCutOff", namespace="b"}', value: 1 }

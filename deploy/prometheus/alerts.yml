@@ -1,17 +1,46 @@
 # Severity `page` needs attention at once, and `ticket` within a working day. `problem` is the name that `headwater status` shows, and
 # `runbook` is a path in this repository. Rules prefer metrics that every version exports, so they work during an upgrade.
-# Test them with `promtool test rules alerts.test.yml`.
+# Test them with `promtool test rules *.test.yml`.
+#
+# The name of a job that scrapes nodes must start with `headwater`. A node is identified by (job, namespace, instance), and a
+# cluster by (job, namespace, cluster, cluster_id). `namespace` is optional. Older versions export no `cluster_id`, and
+# neither does an RO that has never attached.
 groups:
   - name: headwater
     rules:
+      # When each target last reported its cluster. A node that is down exports nothing, so this rule remembers it for as long
+      # as it is a target, and otherwise for a day. `target` is the pod if there is one, because a pod's address changes.
+      - record: headwater:node_last_seen:timestamp_seconds
+        expr: >-
+          topk by (job, namespace, target) (1,
+            label_replace(label_replace(
+              max by (job, namespace, instance, pod, cluster, cluster_id) (timestamp(headwater_node_info)),
+              "target", "$1", "instance", "(.+)"), "target", "$1", "pod", "(.+)")
+            or last_over_time(headwater:node_last_seen:timestamp_seconds[1d]) > time() - 86400
+            or (last_over_time(headwater:node_last_seen:timestamp_seconds[1d]) and on (job, namespace, instance) up)
+          )
+
+      # The first part finds known clusters without an RW. A node without a `cluster_id` may belong to any cluster of its name.
+      # The second part finds jobs in which no node has reported a cluster.
       - alert: HeadwaterNoWrites
-        expr: count by (cluster) (headwater_node_info) unless count by (cluster) (headwater_node_info{role="rw"})
+        expr: >-
+          (
+            count by (job, namespace, cluster, cluster_id) (
+              headwater:node_last_seen:timestamp_seconds{cluster_id!=""}
+              or on (job, namespace, cluster) headwater:node_last_seen:timestamp_seconds
+            )
+            unless on (job, namespace, cluster, cluster_id) headwater_node_info{role="rw"}
+            unless on (job, namespace, cluster) headwater_node_info{role="rw", cluster_id=""}
+          ) or (
+            count by (job, namespace) (up{job=~"headwater.*"})
+            unless on (job, namespace) headwater:node_last_seen:timestamp_seconds
+          )
         for: 30s
         labels: { severity: page }
         annotations:
           problem: no-rw
-          summary: '{{ $labels.cluster }}: No RW accepts writes'
-          description: Restart the RW. If it is lost, run `headwater promote`.
+          summary: '{{ $labels.job }}{{ with $labels.namespace }}/{{ . }}{{ end }}{{ with $labels.cluster }}/{{ . }}{{ end }}: No RW accepts writes'
+          description: Restart the RW, or all nodes if none responds. If the RW is lost, run `headwater promote`.
           runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterRollbackDetected
@@ -24,12 +53,17 @@ groups:
           runbook: docs/operations/runbooks.md#recover-from-a-rolled-back-disk
 
       - alert: HeadwaterStaleRw
-        expr: count by (cluster) (headwater_node_info{role="rw"}) > 1
+        expr: >-
+          count by (job, namespace, cluster, cluster_id) (headwater_node_info{role="rw", cluster_id!=""}) > 1
+          or (
+            count by (job, namespace, cluster) (headwater_node_info{role="rw"}) > 1
+            and on (job, namespace, cluster) headwater_node_info{role="rw", cluster_id=""}
+          )
         for: 1m
         labels: { severity: page }
         annotations:
           problem: stale-rw
-          summary: '{{ $labels.cluster }}: A superseded RW is still running'
+          summary: '{{ $labels.job }}{{ with $labels.namespace }}/{{ . }}{{ end }}{{ with $labels.cluster }}/{{ . }}{{ end }}: A superseded RW is still running'
           description: Stop it, or restore its network so that it steps down.
           runbook: docs/operations/runbooks.md#repair-replication
 
@@ -82,8 +116,8 @@ groups:
 
       - alert: HeadwaterTooFewReplicas
         expr: >-
-          headwater_commit_replicas > 0 unless on (instance) headwater_commit_replicas <= on (instance) sum by (instance) (headwater_replica_counts)
-          or on (instance) max without (problem) (headwater_problem{problem="too-few-replicas"}) == 1
+          headwater_commit_replicas > 0 unless headwater_commit_replicas <= sum without (replica, address) (headwater_replica_counts)
+          or max without (problem) (headwater_problem{problem="too-few-replicas"}) == 1
         for: 30s
         labels: { severity: page }
         annotations:
@@ -112,7 +146,7 @@ groups:
           runbook: docs/operations/runbooks.md#repair-a-disk
 
       - alert: HeadwaterNodeDown
-        expr: up{job="headwater"} == 0
+        expr: up{job=~"headwater.*"} == 0
         for: 2m
         labels: { severity: ticket }
         annotations:
@@ -143,8 +177,8 @@ groups:
 
       - alert: HeadwaterArchiveUnset
         expr: >-
-          (headwater_node_info and on (instance) headwater_archive_configured == 0)
-          and on (cluster) (headwater_node_info and on (instance) headwater_archive_configured == 1)
+          (headwater_node_info and on (job, namespace, instance) headwater_archive_configured == 0)
+          and on (job, namespace, cluster, cluster_id) (headwater_node_info and on (job, namespace, instance) headwater_archive_configured == 1)
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -275,8 +309,8 @@ groups:
 
       - alert: HeadwaterReplicaBehind
         expr: >-
-          headwater_lag_seconds > 10 and on (instance) headwater_upstream_connected == 1
-          or on (instance) (headwater_problem{problem="lagging"} == 1 unless on (instance) headwater_lag_seconds)
+          headwater_lag_seconds > 10 and on (job, namespace, instance) headwater_upstream_connected == 1
+          or on (job, namespace, instance) (headwater_problem{problem="lagging"} == 1 unless on (job, namespace, instance) headwater_lag_seconds)
         for: 2m
         labels: { severity: ticket }
         annotations:
@@ -306,7 +340,7 @@ groups:
           runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReplicaDoesNotCount
-        expr: headwater_replica_counts == 0 unless on (instance) headwater_problem{problem="replica-uncounted"} == 0
+        expr: headwater_replica_counts == 0 unless on (job, namespace, instance) headwater_problem{problem="replica-uncounted"} == 0
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -316,7 +350,9 @@ groups:
           runbook: docs/operations/runbooks.md#repair-replication
 
       - alert: HeadwaterReadLeaseMissing
-        expr: sum by (instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1 and on (instance) headwater_upstream_connected == 1
+        expr: >-
+          sum by (job, namespace, instance) (headwater_read_lease_state{state=~"waiting|suspended|unsupported"}) == 1
+          and on (job, namespace, instance) headwater_upstream_connected == 1
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -346,7 +382,7 @@ groups:
           runbook: docs/operations/rdma.md#when-rdma-is-not-used
 
       - alert: HeadwaterOverloaded
-        expr: sum by (instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
+        expr: sum by (job, namespace, instance) (rate(headwater_errors_total{error="overloaded"}[5m])) > 1
         for: 5m
         labels: { severity: page }
         annotations:
@@ -356,7 +392,7 @@ groups:
           runbook: docs/operations/runbooks.md#reduce-overload
 
       - alert: HeadwaterConnectionsTurnedAway
-        expr: sum by (instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
+        expr: sum by (job, namespace, instance) (increase(headwater_errors_total{error="too-many-connections"}[5m])) > 0
         labels: { severity: ticket }
         annotations:
           problem: connections-rejected
@@ -405,7 +441,7 @@ groups:
 
       - alert: HeadwaterCertificateExpiring
         expr: headwater_problem{problem="certificate-expiring"} == 1
-        for: 5m
+        for: 1m
         labels: { severity: ticket }
         annotations:
           problem: certificate-expiring
@@ -432,7 +468,7 @@ groups:
           runbook: docs/operations/monitoring.md#read-leases
 
       - alert: HeadwaterSlowFlush
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(headwater_commit_stage_duration_seconds_bucket{stage="flush"}[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(headwater_commit_stage_duration_seconds_bucket{stage="flush"}[5m]))) > 0.1
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -440,8 +476,13 @@ groups:
           description: Every commit waits for a flush. Measure the disk with `headwater doctor --data-dir DIR`.
           runbook: docs/operations/runbooks.md#repair-a-disk
 
+      # Older versions export only LSNs, whose difference includes the gaps between epochs.
       - alert: HeadwaterArchiveBehind
-        expr: headwater_position_bytes{position="visible"} - on (instance) headwater_position_bytes{position="archived"} > 256 * 1024 * 1024
+        expr: >-
+          (
+            headwater_offset_bytes{position="visible"} - ignoring (position) headwater_offset_bytes{position="archived"}
+            or headwater_position_bytes{position="visible"} - ignoring (position) headwater_position_bytes{position="archived"}
+          ) > 256 * 1024 * 1024
         for: 10m
         labels: { severity: ticket }
         annotations:

@@ -229,9 +229,12 @@ impl Ro {
             (info.clone(), upstream, info.cluster_id.map_or(Epoch::NONE, |_| state.control.epoch()))
         };
         let applied = state.positions.applied.get();
+        let received = Lsn::new(state.positions.received.load(Ordering::Relaxed));
         let committed = Lsn::new(state.positions.committed.load(Ordering::Relaxed));
         // The highest commit LSN known here, from log shipping or from a fetched timestamp.
         let visible = upstream.as_ref().map_or(committed, |upstream| upstream.known().max(committed));
+        // Read after the positions, so that it has their epochs.
+        let history = state.identity.lock().as_ref().map(|identity| identity.history.clone());
         let mut health = self.health();
         health.rdma_fallback = info.rdma_fallback.map(|cause| cause.name().into());
         let mut status = NodeStatus {
@@ -247,7 +250,7 @@ impl Ro {
             epoch,
             positions: Positions {
                 flushed: Some(committed),
-                received: Some(Lsn::new(state.positions.received.load(Ordering::Relaxed))),
+                received: Some(received),
                 applied: Some(applied),
                 ..Positions::default()
             },
@@ -277,7 +280,9 @@ impl Ro {
                     .map_or_else(String::new, |upstream| upstream.link.transport().to_string()),
                 why: info.why,
                 lease_ms: upstream.as_ref().map_or(0, |upstream| upstream.lease_left_us() / 1000),
-                lag_bytes: visible.since(applied),
+                lag_bytes: history
+                    .as_ref()
+                    .map_or(visible.since(applied), |history| history.bytes_between(applied, visible)),
                 lag_ms: health.staleness_ms,
             }),
         };
@@ -292,6 +297,7 @@ impl Ro {
                 upstream.map_or((ReadLeaseState::Waiting, 0), |upstream| upstream.read_lease_status());
         }
         let mut report = NodeReport::from(status);
+        report.set_offsets(&history.unwrap_or_default());
         report.read_lease = Some(lease);
         report.health = Some(health);
         report.expired_deletion = state.log.expired("").deletion.get().map(|meta| meta.lsn);

@@ -196,8 +196,9 @@ impl Rw {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
-        report.embedded =
-            Some(self.committer.replicas.embedded.status(self.committer.visible().get(), holders));
+        let (history, visible) = (self.wal.history(), self.committer.visible().get());
+        report.embedded = Some(self.committer.replicas.embedded.status(history, visible, holders));
+        report.set_offsets(history);
         report.tolerance = Some(self.tolerance());
         let annotations = self.attacher.members.list_with_formats().annotations;
         report.write_losses.clone_from(&annotations.losses);
@@ -272,7 +273,9 @@ impl Rw {
             keeps_log: true,
             members: self.attacher.members.list(),
             commit: Some(committer.settings.default),
-            replicas: committer.replicas.status(visible, |node| self.attacher.members.uncounted(node)),
+            replicas: committer
+                .replicas
+                .status(self.wal.history(), visible, |node| self.attacher.members.uncounted(node)),
             upstream: None,
         };
         self.counters.report(&mut status);

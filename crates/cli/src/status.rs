@@ -100,7 +100,7 @@ impl Report {
     }
 
     fn people(&self, out: Output) -> String {
-        let mut tables = vec![self.nodes(out), self.positions(out), self.reads(out)];
+        let mut tables = vec![problems::verdict(self), self.nodes(out), self.positions(out), self.reads(out)];
         let known = Vec::from_iter(self.known());
         tables.extend(history::table(out, &known));
         tables.extend(self.known().filter_map(retention::line));
@@ -323,6 +323,30 @@ mod tests {
         let json = serde_json::to_value(&report).unwrap();
         assert!(json["nodes"][0]["error"].as_str().unwrap().contains("refused"));
         assert_eq!(json["nodes"][1]["status"]["positions"]["applied"], 4096);
+    }
+
+    #[test]
+    fn the_first_line_is_the_verdict() {
+        let verdict =
+            |answers| Report::of(answers).people(Output::plain(80)).lines().next().unwrap().to_owned();
+        let up = |node: NodeReport| (node.address.clone(), Ok(node));
+        let down = |address: &str| {
+            (
+                address.to_owned(),
+                Err(ClientError::Unreachable { address: address.into(), why: "refused".into() }),
+            )
+        };
+        let rw = node("rw", Value::Null);
+        let mut unflushed = rw.clone();
+        unflushed.status.fsync_off = true;
+        assert_eq!(verdict(vec![up(rw.clone())]), "healthy: no problems");
+        assert_eq!(verdict(vec![up(rw), down("a:1")]), "degraded: 1 warning (unreachable)");
+        assert_eq!(verdict(vec![up(unflushed.clone())]), "critical: 1 critical problem (fsync-off)");
+        assert_eq!(
+            verdict(vec![up(unflushed), down("a:1"), down("c:3")]),
+            "critical: 1 critical problem (fsync-off), 2 warnings (unreachable)"
+        );
+        assert_eq!(verdict(vec![down("a:1")]), "unknown: no node responds");
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod read_leases;
 mod retention;
 
 use headwater_protocol::CommitMode;
-use headwater_protocol::status::{NodeReport, NodeStatus, ReplicaStatus, Timing, UpstreamStatus};
+use headwater_protocol::status::{NodeReport, NodeStatus, Positions, ReplicaStatus, Timing, UpstreamStatus};
 use metrics::{Key, Label};
 use metrics_exporter_prometheus::LabelSet;
 use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
@@ -88,8 +88,10 @@ impl Text {
     fn node(&mut self, status: &NodeStatus) {
         let role = if status.upstream.is_some() { "ro" } else { "rw" };
         let (node, version) = (status.node.to_string(), &*status.version);
+        let cluster_id = status.cluster_id.map(|id| id.to_string()).unwrap_or_default();
         let labels = vec![
             ("cluster", &*status.cluster),
+            ("cluster_id", &cluster_id),
             ("name", &status.name),
             ("node", &node),
             ("role", role),
@@ -105,23 +107,21 @@ impl Text {
         self.gauge("headwater_fsync_off", "1 if fsync is off, which is unsafe.", status.fsync_off);
     }
 
-    fn log(&mut self, status: &NodeStatus) {
-        let at = &status.positions;
-        let positions = [
-            ("appended", at.appended),
-            ("flushed", at.flushed),
-            ("visible", at.visible),
-            ("archived", at.archived),
-            ("received", at.received),
-            ("applied", at.applied),
-        ];
-        let known = positions
-            .iter()
-            .filter_map(|(name, lsn)| Some((vec![("position", *name)], lsn.as_ref()?.get() as f64)));
-        self.family("headwater_position_bytes", "gauge", "Log positions (LSNs).", known);
+    fn log(&mut self, status: &NodeReport) {
+        self.family(
+            "headwater_position_bytes",
+            "gauge",
+            "Log positions (LSNs).",
+            by_position(&status.positions),
+        );
+        let Some(at) = &status.offsets else { return };
+        let help = "Bytes of log before each position. Unlike an LSN, it does not jump between epochs.";
+        self.family("headwater_offset_bytes", "gauge", help, by_position(at));
         // On the RW what is not visible yet, on an RO what is not applied yet: neither is overwritten.
         let (end, done) = (at.appended.or(at.received), at.visible.or(at.applied));
-        let used = end.unwrap_or_default().get().saturating_sub(done.unwrap_or_default().get());
+        let pending = end.unwrap_or_default().get().saturating_sub(done.unwrap_or_default().get());
+        // Log from a checkpoint or from recovery can be pending too, and is not in the ring buffer.
+        let used = pending.min(status.ring_bytes);
         self.gauge("headwater_ring_size_bytes", "Ring buffer size.", status.ring_bytes as f64);
         self.gauge(
             "headwater_ring_used_bytes",
@@ -321,6 +321,19 @@ impl Text {
         write_help_line(&mut self.0, name, None, None, help);
         write_type_line(&mut self.0, name, None, None, kind);
     }
+}
+
+/// A sample for each position that the node has.
+fn by_position(at: &Positions) -> impl Iterator<Item = Sample<'static>> + use<> {
+    let positions = [
+        ("appended", at.appended),
+        ("flushed", at.flushed),
+        ("visible", at.visible),
+        ("archived", at.archived),
+        ("received", at.received),
+        ("applied", at.applied),
+    ];
+    positions.into_iter().filter_map(|(name, lsn)| Some((vec![("position", name)], lsn?.get() as f64)))
 }
 
 /// Which RO it is: there may be several of one name.

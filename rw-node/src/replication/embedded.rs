@@ -12,9 +12,9 @@ use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use headwater_protocol::Lsn;
 use headwater_protocol::regions::progress;
 use headwater_protocol::status::{EmbeddedReplica, EmbeddedStatus, LeaseHolder};
+use headwater_protocol::{History, Lsn};
 use headwater_rdma::Region;
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -202,9 +202,10 @@ impl Embedded {
         }
     }
 
-    pub(crate) fn status(&self, visible: Lsn, holders: &[LeaseHolder]) -> EmbeddedStatus {
+    pub(crate) fn status(&self, history: &History, visible: Lsn, holders: &[LeaseHolder]) -> EmbeddedStatus {
         let describe = |replica: &Arc<Replica>| {
-            let (link, mut row) = (replica.status(visible, String::new()), EmbeddedReplica::default());
+            let (link, mut row) =
+                (replica.status(history, visible, String::new()), EmbeddedReplica::default());
             row.read_lease = holders.iter().any(|holder| holder.address == link.address);
             row.rdma_fallback = replica.rdma_fallback().map(|cause| cause.name().into());
             (row.name, row.peer, row.transport) = (link.name, link.address, link.transport);

@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use headwater_failover::membership::IdClaims;
-use headwater_protocol::Lsn;
 use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::{log, progress, region};
 use headwater_protocol::status::ReplicaStatus;
+use headwater_protocol::{History, Lsn};
 use headwater_rdma::{Link, Region};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
@@ -66,7 +66,7 @@ impl Replica {
         self.node == node && (self.name != name || self.address != address) && !self.link.closed()
     }
 
-    pub(super) fn status(&self, visible: Lsn, uncounted: String) -> ReplicaStatus {
+    pub(super) fn status(&self, history: &History, visible: Lsn, uncounted: String) -> ReplicaStatus {
         let applied = Lsn::new(self.word(progress::APPLIED));
         ReplicaStatus {
             name: self.name.clone(),
@@ -82,7 +82,7 @@ impl Replica {
             applied,
             persisted: Lsn::new(self.word(progress::PERSISTED)),
             uncounted,
-            lag_bytes: visible.since(applied),
+            lag_bytes: history.bytes_between(applied, visible),
             silent_ms: u64::try_from(self.last_seen.lock().elapsed().as_millis()).unwrap_or(u64::MAX),
         }
     }
@@ -326,9 +326,14 @@ impl Replicas {
     }
 
     /// `uncounted` explains why an RO does not count toward the commit quorum.
-    pub(crate) fn status(&self, visible: Lsn, uncounted: impl Fn(Uuid) -> String) -> Vec<ReplicaStatus> {
+    pub(crate) fn status(
+        &self,
+        history: &History,
+        visible: Lsn,
+        uncounted: impl Fn(Uuid) -> String,
+    ) -> Vec<ReplicaStatus> {
         let attached = self.attached.lock().clone();
-        attached.iter().map(|replica| replica.status(visible, uncounted(replica.node))).collect()
+        attached.iter().map(|replica| replica.status(history, visible, uncounted(replica.node))).collect()
     }
 }
 

@@ -44,6 +44,7 @@ async fn a_failing_archive_is_shown_and_changes_no_exit_code() {
     write(rw, "during").await;
     until_shown(rw, ArchiveFailing).await;
     let text = rw.cli("status").run().await.expect_code(0).stdout;
+    assert!(text.starts_with("degraded: "), "{text}");
     assert!(text.contains(ArchiveFailing.remedy()), "{text}");
     cli("doctor").nodes(rw.address()).dir(rw.data_dir()).run().await.expect_code(0);
     assert_eq!(http_get(&rw.http_address().await, "/readyz", "").await.0, 200);

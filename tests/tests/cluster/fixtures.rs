@@ -11,4 +11,5 @@ pub(crate) mod history;
 pub(crate) mod memory;
 pub(crate) mod polling;
 pub(crate) mod read_leases;
+pub(crate) mod security;
 pub(crate) mod views;

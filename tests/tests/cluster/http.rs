@@ -117,5 +117,5 @@ async fn prometheus_accepts_the_metrics_and_alerts() {
         promtool(&["check", "metrics"], &metrics);
     }
     promtool(&["check", "rules", "alerts.yml"], "");
-    promtool(&["test", "rules", "alerts.test.yml"], "");
+    promtool(&["test", "rules", "alerts.test.yml", "outages.test.yml"], "");
 }

@@ -71,6 +71,7 @@ mod log_format;
 mod manual;
 mod memory;
 mod mixed_load;
+mod monitoring;
 mod openapi;
 mod overload;
 mod page;

@@ -33,6 +33,7 @@ fn report(role: Role) -> NodeReport {
         Role::Rw => json!({
             "tolerance": { "writes": 1, "failover": 1 },
             "positions": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
+            "offsets": { "appended": 4096, "flushed": 2048, "visible": 1024, "archived": 0 },
             "timings": { "write": timing, "flush": timing },
             "archive": {
                 "interval_ms": 1000, "lag_ms": 90_000, "has_gap": false, "history_files": 8, "history_bytes": 9,
@@ -50,6 +51,7 @@ fn report(role: Role) -> NodeReport {
         }),
         Role::Ro => json!({
             "positions": { "flushed": 2048, "received": 2048, "applied": 1024 },
+            "offsets": { "flushed": 2048, "received": 2048, "applied": 1024 },
             "timings": { "read": timing, "fetch": timing },
             "keeps_log": true,
             "health": {
@@ -110,6 +112,29 @@ fn each_problem_has_an_alert_a_definition_and_a_runbook() {
         ] {
             assert!(file.contains(&expected), "{expected}");
         }
+    }
+}
+
+#[test]
+fn ring_usage_excludes_the_gap_between_epochs_and_never_exceeds_the_ring() {
+    const START: u64 = 1 << 40;
+    let epoch = |epoch: u64, start: u64, previous_end: u64| {
+        json!({
+            "epoch": epoch, "start": start, "previous_end": previous_end, "previous_chain": 0, "lease_ms": 1,
+            "node": "00000000-0000-0000-0000-000000000000",
+        })
+    };
+    let history = serde_json::from_value(json!([epoch(1, 0, 0), epoch(2, START, 100_000)])).unwrap();
+    for (role, positions, used) in [
+        (Role::Rw, json!({ "appended": START + 80, "visible": 100_000 }), 80),
+        (Role::Ro, json!({ "received": START + 80, "applied": 99_000 }), 1080),
+        (Role::Ro, json!({ "received": START + 80, "applied": 0 }), 65536),
+    ] {
+        let mut report = report(role);
+        report.status.positions = serde_json::from_value(positions).unwrap();
+        report.set_offsets(&history);
+        let text = text(Some(&report));
+        assert!(text.contains(&format!("\nheadwater_ring_used_bytes {used}\n")), "{used}: {text}");
     }
 }
 

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ArchiveStatus, EmbeddedStatus, ErasureStatus, FailoverStatus, HealthStatus, HistoryStatus, MemoryStatus,
-    NodeStatus, RetentionStatus, Tolerance,
+    NodeStatus, Positions, RetentionStatus, Tolerance,
 };
-use crate::Lsn;
 use crate::annotations::WriteLoss;
+use crate::{History, Lsn};
 
 /// The key in [`NodeStatus::served`] that counts strong reads served under a read lease, without a fetch or a wait.
 pub const SERVED_BY_LEASE: &str = "lease";
@@ -51,6 +51,10 @@ pub struct NodeReport {
     /// The format of the log that it has applied.
     #[serde(default)]
     pub log_format: Option<u32>,
+    /// For each of its positions, the bytes of log before it. LSNs jump between epochs (E2), so only the difference of two
+    /// offsets is an amount of log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsets: Option<Positions>,
     /// The LSN of the latest deletion whose tombstone has expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_deletion: Option<Lsn>,
@@ -80,6 +84,23 @@ impl NodeReport {
     }
 }
 
+impl NodeReport {
+    /// Derives [`NodeReport::offsets`] from the positions, which are in the log with this `history`.
+    #[doc(hidden)]
+    pub fn set_offsets(&mut self, history: &History) {
+        let offset = |lsn: Option<Lsn>| lsn.map(|lsn| Lsn::new(history.bytes_between(Lsn::ZERO, lsn)));
+        let at = &self.status.positions;
+        self.offsets = Some(Positions {
+            appended: offset(at.appended),
+            flushed: offset(at.flushed),
+            visible: offset(at.visible),
+            archived: offset(at.archived),
+            received: offset(at.received),
+            applied: offset(at.applied),
+        });
+    }
+}
+
 impl From<NodeStatus> for NodeReport {
     fn from(status: NodeStatus) -> NodeReport {
         NodeReport {
@@ -94,6 +115,7 @@ impl From<NodeStatus> for NodeReport {
             embedded: None,
             retention: None,
             log_format: None,
+            offsets: None,
             erasure: None,
             expired_deletion: None,
             tolerance: None,

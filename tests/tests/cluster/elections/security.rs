@@ -1,37 +1,12 @@
 //! Elections among nodes that authenticate each other over TLS.
 
-use std::fs;
-use std::path::Path;
-
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{ClusterExt, cli};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use headwater_tests::internal::ClusterExt;
 
 use super::{FLUSHED, TIMEOUT, finish, replace_paused_rw, start_load};
 use crate::fixtures::read_leases::until_lease_read;
-
-/// Writes a secret, a users file and certificates to `dir`. Returns the flags that name them.
-fn security_files(dir: &Path) -> [(&'static str, String); 5] {
-    let mut params = CertificateParams::new([]).unwrap();
-    params.distinguished_name.push(DnType::CommonName, "authority");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let key = KeyPair::generate().unwrap();
-    let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    let user = cli("--json user ann --role reader").run_blocking().json();
-    [
-        ("secret-file", "a secret of the nodes alone\n".to_owned()),
-        ("users", user["entry"].as_str().unwrap().to_owned()),
-        ("tls-cert", params.signed_by(&key, &authority).unwrap().pem()),
-        ("tls-key", key.serialize_pem()),
-        ("tls-ca", authority.pem()),
-    ]
-    .map(|(flag, text)| {
-        fs::write(dir.join(flag), text).unwrap();
-        (flag, dir.join(flag).display().to_string())
-    })
-}
+use crate::fixtures::security::security_files;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_rw_is_replaced_with_tls_users_and_read_leases() {
