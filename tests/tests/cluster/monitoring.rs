@@ -128,9 +128,9 @@ async fn alerts_and_dashboard_follow_failovers_and_outages() {
     let dashboard = Dashboard::open(&prometheus, &[("job", JOB)]).await;
     let first = cluster.rw.status().await.epoch;
     until_well(&prometheus, &dashboard, first).await;
-    // The cluster has only two ROs.
-    let append = cli("append orders entry --commit flushed:3 --deadline 2s").nodes(cluster.rw.address());
-    assert_ne!(append.arg("--secret-file").arg(dir.path().join("secret-file")).run().await.code, 0);
+    let reader =
+        cli("append orders entry --user prometheus --secret-file").arg(dir.path().join("prometheus.secret"));
+    assert_ne!(reader.nodes(cluster.rw.address()).run().await.code, 0);
     until_panel(&dashboard, "Errors", |rate| rate > 0.0).await;
 
     // A failover and a switchover back, so that one node's series span the gaps between epochs.
@@ -164,6 +164,12 @@ async fn alerts_and_dashboard_follow_failovers_and_outages() {
         let pods = Dashboard::open(&prometheus, &[("job", "headwater"), ("namespace", namespace)]).await;
         until_panel(&pods, "RW", |shown| shown == count).await;
     }
+
+    // Without its ROs, the RW cannot commit its new epoch, so its positions are on both sides of a gap.
+    cluster.rw.start().await;
+    let pages = [pages[0], pages[1], "HeadwaterTooFewReplicas headwater-orders"];
+    until_alerts(&prometheus, r#"severity="page", alertstate="firing""#, &pages).await;
+    until_panel(&dashboard, "Ring buffer usage", |share| share < 0.5).await;
 
     dashboard.assert_plausible().await;
     let alerts = prometheus.so_far(r#"ALERTS{job="headwater"}"#).await;
