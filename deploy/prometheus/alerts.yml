@@ -21,7 +21,7 @@ groups:
           )
 
       # The first part finds known clusters without an RW. A node without a `cluster_id` may belong to any cluster of its name.
-      # The second part finds jobs in which no node has reported a cluster.
+      # The second part finds jobs in which no node has reported a cluster, except those that scrape another program.
       - alert: HeadwaterNoWrites
         expr: >-
           (
@@ -34,6 +34,7 @@ groups:
           ) or (
             count by (job, namespace) (up{job=~"headwater.*"})
             unless on (job, namespace) headwater:node_last_seen:timestamp_seconds
+            unless on (job, namespace) (up == 1 unless on (job, namespace, instance) headwater_serving)
           )
         for: 30s
         labels: { severity: page }

@@ -30,3 +30,18 @@ tests:
       - expr: count by (cluster_id) (ALERTS{alertname="HeadwaterNoWrites", alertstate="firing"})
         eval_time: 57h
         exp_samples: []
+
+  - name: a job that has never shown a node pages, unless it scrapes another program
+    interval: 1h
+    input_series:
+      - { series: 'up{job="headwater-down", instance="a"}', values: 0x3 }
+      - { series: 'up{job="headwater-recovering", instance="a"}', values: 1x3 }
+      - { series: 'headwater_serving{job="headwater-recovering", instance="a"}', values: 0x3 }
+      - { series: 'up{job="headwater-etcd", instance="a"}', values: 1x3 }
+      - { series: 'up{job="headwater-etcd", instance="b"}', values: 0x3 }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="HeadwaterNoWrites", alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - { labels: '{job="headwater-down"}', value: 1 }
+          - { labels: '{job="headwater-recovering"}', value: 1 }
