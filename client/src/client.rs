@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_protocol::internal::Author;
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{CommitMode, Consistency, Epoch, Lsn, Seqno, ShardName};
@@ -37,6 +38,7 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 ///   error means that it got no result in time. Before log format 4, that error is returned at once.
 ///   A full disk, too few replicas and an exhausted memory quota are returned at once: they need an operator.
 /// - A request stops waiting for a silent RW once its successor responds.
+/// - While it cannot reach the RW, as through a forwarded port or a load balancer, an RO forwards its writes.
 /// - A session has monotonic reads and reads its own writes, even with [`Consistency::Eventual`].
 /// - The client pins one cluster id and checks it on every connection, including reconnects, redirects and
 ///   resumed watches. It sends no read or write to a node that has not joined yet, or has another id; the
@@ -54,6 +56,8 @@ pub struct Client {
     epoch: Option<Epoch>,
     /// The id of every write; `None` generates one for each.
     request_id: Option<Arc<RequestId>>,
+    /// The user for whom a node forwards the writes.
+    author: Option<Arc<Author>>,
     deadline: Duration,
 }
 
@@ -117,6 +121,7 @@ impl Client {
             commit: None,
             epoch: None,
             request_id: None,
+            author: None,
         }
     }
 
@@ -132,6 +137,8 @@ impl Client {
     pub fn of_known(nodes: Vec<String>, cluster_id: Uuid, identity: Identity) -> Client {
         let client = Client::of(Options { nodes, identity, read_from: ReadFrom::Rw, ..Options::default() });
         client.nodes.pin().set(cluster_id);
+        // P4: a node's own client must not pass a write to another RO.
+        client.nodes.forbid_forwarding();
         if let Some(rw) = client.options.nodes.first() {
             client.nodes.follow_hint(rw);
         }
@@ -143,6 +150,12 @@ impl Client {
     #[doc(hidden)]
     pub fn in_epoch(&self, epoch: Epoch) -> Client {
         Client { epoch: Some(epoch), ..self.clone() }
+    }
+
+    /// A clone whose writes the RW also checks against the permissions of `author`.
+    #[doc(hidden)]
+    pub fn for_author(&self, author: Option<Author>) -> Client {
+        Client { author: author.map(Arc::new), ..self.clone() }
     }
 
     /// A clone that uses the connections of `other`, and pins them to this client's cluster. It takes none of this
@@ -383,6 +396,12 @@ impl Client {
         loop {
             let began = Instant::now();
             let readers = self.nodes.readers(self.options.read_from, self.options.forward_to_rw);
+            if self.options.read_from == ReadFrom::Rw
+                && self.nodes.route().is_some_and(|route| route.is_forwarded)
+            {
+                // An RO stands in for the RW, and must be as current.
+                consistency = Consistency::Strong;
+            }
             let mut too_old = 0;
             for (at, node) in readers.iter().enumerate() {
                 let left = expires.saturating_duration_since(Instant::now());

@@ -4,7 +4,7 @@ use headwater_protocol::order::Order;
 use headwater_protocol::status::{NodeReport, Role};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Client, ClientError, ControlPlane, member_address};
+use crate::{Client, ClientError, ControlPlane, member_address, no_route};
 
 impl Client {
     /// Removes a permanently lost member by name, address or id. Promotions and joining ROs no longer wait for it.
@@ -23,9 +23,10 @@ impl Client {
 
     /// The address and status of the RW with the latest epoch.
     pub(crate) async fn rw_report(&self) -> Result<(String, NodeReport), ClientError> {
-        let reports =
-            self.reports().await.into_iter().filter_map(|(address, report)| Some((address, report.ok()?)));
+        let all = self.reports().await;
+        let reports = all.iter().filter_map(|(address, report)| Some((address, report.as_ref().ok()?)));
         let rw = reports.filter(|(_, report)| report.role == Role::Rw).max_by_key(|(_, report)| report.epoch);
-        rw.ok_or_else(|| self.no_rw())
+        rw.map(|(address, report)| (address.clone(), report.clone()))
+            .ok_or_else(|| no_route::error(&all).unwrap_or_else(|| self.no_rw()))
     }
 }

@@ -48,6 +48,7 @@ mod feed;
 mod forget;
 mod durability;
 mod member_address;
+mod no_route;
 mod nodes;
 mod operation;
 mod options;

@@ -3,6 +3,7 @@
 //! A *survey* updates it by requesting the status of every known node, and of every node that those mention. A
 //! [`search`] finds a new RW sooner.
 
+mod forwarding;
 mod link;
 mod node;
 mod pin;
@@ -28,6 +29,7 @@ use uuid::Uuid;
 use crate::ClientError;
 use crate::options::ReadFrom;
 use crate::timing::{STATUS_TIMEOUT, expiry};
+pub(crate) use forwarding::Route;
 pub(crate) use link::Link;
 use node::Node;
 use pin::{ClusterPin, Responder, mentioned_by};
@@ -45,6 +47,9 @@ struct Topology {
     nodes: Vec<Arc<Node>>,
     rw: Option<Arc<Node>>,
     ros: Vec<Arc<Node>>,
+    /// The nodes that forward writes; empty unless this client cannot reach the RW.
+    forwarders: Vec<Arc<Node>>,
+    may_forward: bool,
     /// The latest epoch of an RW that responded.
     rw_epoch: Epoch,
     /// When the survey started.
@@ -69,6 +74,7 @@ impl Topology {
 
     /// Makes `rw` the RW, whatever the last survey found it to be.
     fn adopt(&mut self, rw: &Arc<Node>, epoch: Epoch) {
+        self.forwarders.clear();
         self.ros.retain(|ro| ro.address != rw.address);
         if self.find(&rw.address).is_none() {
             self.nodes.push(rw.clone());
@@ -110,6 +116,8 @@ impl Nodes {
             nodes: seeds.clone(),
             rw: None,
             ros: Vec::new(),
+            forwarders: Vec::new(),
+            may_forward: true,
             rw_epoch: Epoch::NONE,
             surveyed_at: Instant::now(),
             latest_epoch: Epoch::NONE,
@@ -157,6 +165,7 @@ impl Nodes {
         let mut readers: Vec<_> = match from {
             ReadFrom::Named => self.seeds.clone(),
             ReadFrom::Replicas if !topology.ros.is_empty() => topology.ros.clone(),
+            ReadFrom::Rw if !topology.forwarders.is_empty() => topology.forwarders.clone(),
             ReadFrom::Replicas | ReadFrom::Rw => rw.clone().cloned().collect(),
         };
         if !readers.is_empty() {
@@ -181,6 +190,7 @@ impl Nodes {
     /// Treats `rw` as the RW until the next survey, without checking it.
     pub(crate) fn follow_hint(&self, rw: &str) {
         let mut topology = self.topology.lock();
+        topology.forwarders.clear();
         topology.rw = Some(self.find_or_add(&mut topology, rw));
     }
 
@@ -278,6 +288,7 @@ impl Nodes {
             pending = mentioned.map(node).collect();
         }
         self.keep_one_cluster(&mut reports);
+        self.leave_dead_ends(&reports);
         self.update_topology(&mut reports, began);
         reports
     }
@@ -321,6 +332,8 @@ impl Nodes {
             .filter(|(node, status)| stays(node, status.is_ok()))
             .map(|(node, _)| node.clone())
             .collect();
+        let was_forwarding = !self.topology.lock().forwarders.is_empty();
+        let forwarders = forwarding::forwarders(&Vec::from_iter(statuses()), was_forwarding);
         reports.retain(|(node, _)| nodes.iter().any(|other| Arc::ptr_eq(other, node)));
 
         let mut topology = self.topology.lock();
@@ -330,6 +343,9 @@ impl Nodes {
         }
         (topology.nodes, topology.ros, topology.surveyed_at) = (nodes, ros, began);
         topology.latest_epoch = topology.latest_epoch.max(latest_epoch);
+        if topology.may_forward {
+            topology.forwarders = forwarders;
+        }
         // A node may have become the RW after its response to this survey.
         let later = topology.sighting.as_ref().filter(|seen| seen.at > began && seen.epoch > rw_epoch);
         match later.map(|seen| (seen.node.clone(), seen.epoch)) {

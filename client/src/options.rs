@@ -10,7 +10,7 @@ pub enum ReadFrom {
     /// The ROs, round-robin; the RW if there is none.
     #[default]
     Replicas,
-    /// The RW.
+    /// The RW. While the client cannot reach it, an RO serves strong reads in its place.
     Rw,
     /// The nodes of [`Options::nodes`], round-robin, regardless of role.
     Named,

@@ -9,7 +9,7 @@ mod steps;
 use headwater_failover::promotion::{Mode, Request};
 use headwater_protocol::Epoch;
 
-use crate::{Client, ClientError, member_address};
+use crate::{Client, ClientError, member_address, no_route};
 pub use command::run_promotion;
 pub use control_plane::ControlPlane;
 pub use error::PromotionError;
@@ -64,6 +64,11 @@ impl Client {
                 result = run_promotion(self, &Promotion { to, ..promotion.clone() }.request()).await;
             }
         }
+        if let Err(error) = &result
+            && let Some(no_route) = self.lacks_route(error).await
+        {
+            return Err(no_route.into());
+        }
         let (report, address) = match result {
             Err(PromotionError::Client(ClientError::NoRw { .. })) => return Err(self.no_rw().into()),
             result => result?,
@@ -71,6 +76,26 @@ impl Client {
         // Use the address at which the promotion reached the new RW: the advertised one may be unreachable from here.
         self.nodes().follow_hint(&address);
         Ok(report)
+    }
+
+    /// The real cause if `error` blames members that only this client cannot reach. Its advice, such as `--force`, would
+    /// then harm a working cluster.
+    async fn lacks_route(&self, error: &PromotionError) -> Option<ClientError> {
+        let target = match error {
+            PromotionError::NoSuchNode(target) => Some(target),
+            PromotionError::NoCandidate
+            | PromotionError::MayBeAlive { .. }
+            | PromotionError::TooFewPledges { .. }
+            | PromotionError::NobodyFollows { .. }
+            | PromotionError::Client(ClientError::NoRw { .. }) => None,
+            _ => return None,
+        };
+        let reports = self.reports().await;
+        let mut members = reports.iter().flat_map(|(_, report)| report).flat_map(|node| &node.members.nodes);
+        let is_member = |target: &String| {
+            members.any(|member| [&member.name, &member.address, &member.node.to_string()].contains(&target))
+        };
+        target.is_none_or(is_member).then(|| no_route::error(&reports))?
     }
 }
 

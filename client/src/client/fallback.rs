@@ -17,7 +17,7 @@ use crate::{Client, ClientError, Commit, Consistency, Effect, Lsn, Outcome, Seqn
 impl Client {
     /// A protocol version that the RW is known to support.
     pub(super) fn rw_version(&self) -> u16 {
-        self.nodes.rw().and_then(|rw| rw.version()).unwrap_or(1)
+        self.nodes.route().and_then(|route| route.node.version()).unwrap_or(1)
     }
 
     /// Like [`Client::write_shard`]. Boxed, so that other writes do not carry its space.

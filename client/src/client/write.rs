@@ -1,4 +1,4 @@
-//! Sends a write to the RW, and retries it for as long as that is safe.
+//! Sends a write to the RW, directly or through an RO, and retries it for as long as that is safe.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use headwater_protocol::v2::{Request, Response};
 use headwater_protocol::{Error, ErrorKind};
 use tokio::time::Instant;
 
+use crate::nodes::Route;
 use crate::operation::Operation;
 use crate::operation::identified::{Call, Identified};
 use crate::operation::message::Message;
@@ -50,7 +51,10 @@ impl Client {
         let mut call = Call::new(self.id_for(&request));
         let (mut retries, mut unknown) = (Retries::until(expires), None);
         loop {
-            let attempt = || Operation { request: Identified::new(&call, request.clone()), parse: Some };
+            let attempt = || Operation {
+                request: Identified::new(&call, request.clone(), self.author.as_deref()),
+                parse: Some,
+            };
             let error = match self.write(attempt, expires).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
@@ -91,6 +95,17 @@ impl Client {
         }
     }
 
+    /// Sends one attempt of another client to the RW, for a node that forwards it. That client does the retrying.
+    #[doc(hidden)]
+    pub async fn relay(&self, request: Request) -> Result<Response, ClientError> {
+        // The request has its own id, if any.
+        let call = Call::new(None);
+        let operation =
+            Operation { request: Identified::new(&call, request, self.author.as_deref()), parse: Some };
+        let rw = self.nodes.rw().ok_or_else(|| self.no_node())?;
+        Ok(rw.perform(&self.nodes, operation, None, self.expiry()).await?.0)
+    }
+
     /// The error for a response of the RW that does not fit its request.
     pub(crate) fn mismatched(&self, in_flight_write: bool) -> ClientError {
         let address = self.nodes.rw().map_or_else(|| "the RW".into(), |rw| rw.address.clone());
@@ -107,17 +122,23 @@ impl Client {
         let (mut hint_followed, mut rw_confirmed) = (false, false);
         let mut previous_error = None;
         // An RW that failed recently may be superseded. Check first, because a write may time out there.
-        if let Some(failed_at) = self.nodes.rw().and_then(|rw| rw.failed_at()) {
+        if let Some(failed_at) = self.nodes.route().and_then(|route| route.node.failed_at()) {
             self.nodes.survey_since(failed_at, expires).await;
         }
         self.nodes.refresh();
         loop {
             let began = Instant::now();
-            let operation = operation();
+            let mut operation = operation();
             // The fallback's requests find out whether an old node is still the RW.
             rw_confirmed |= operation.request.has_fallback();
-            let result = match self.nodes.rw() {
-                Some(rw) => rw.perform(&self.nodes, operation, self.epoch, expires).await,
+            let route = self.nodes.route();
+            let is_forwarded = route.as_ref().is_some_and(|route| route.is_forwarded);
+            if is_forwarded {
+                operation.request.request_forwarding();
+                self.nodes.recheck_rw();
+            }
+            let result = match route {
+                Some(Route { node, .. }) => node.perform(&self.nodes, operation, self.epoch, expires).await,
                 None => Err(self.no_node()),
             };
             let error = match result {
@@ -138,7 +159,9 @@ impl Client {
                     self.nodes.refresh_after(RW_POLL_MAX);
                     return Err(error);
                 }
-                ClientError::Refused(Error::NotWritable { rw }) if !rw.is_empty() && !hint_followed => {
+                ClientError::Refused(Error::NotWritable { rw })
+                    if !rw.is_empty() && !hint_followed && !is_forwarded =>
+                {
                     hint_followed = true;
                     self.nodes.follow_hint(rw);
                     continue;

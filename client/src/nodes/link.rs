@@ -3,10 +3,11 @@
 //! Invariant: a set-up runs in a task of its own, and ends only if it fails or stalls. A request that stops waiting
 //! leaves it running for the next one, so a set-up may take longer than any single attempt.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use headwater_protocol::internal::Hop;
 use headwater_protocol::status::{NodeReport, Role};
 use headwater_protocol::{Epoch, Lsn, formats, v2};
 use headwater_security::Identity;
@@ -29,6 +30,7 @@ const LOG_END_AGE_MAX: Duration = Duration::from_secs(1);
 /// A connection, and the cluster id that the node reported on it. A node keeps its id for the life of a connection.
 pub(crate) struct Link {
     pub(super) connection: Connection,
+    opened: Instant,
     cluster: OnceLock<Uuid>,
     /// Set before `cluster`. It cannot change, because a node closes its connections when its role ends.
     rw_epoch: OnceLock<Epoch>,
@@ -38,6 +40,8 @@ pub(crate) struct Link {
     round_trip: Mutex<Duration>,
     /// The log format that the node has reported, or 0.
     log_format: AtomicU32,
+    /// Whether the node has reported that it accepts forwarded requests. Any other would close the connection.
+    forwards_writes: AtomicBool,
     /// An LSN that the node's log has reached, and until when it counts as recent.
     log_end: Mutex<(Lsn, Instant)>,
 }
@@ -63,9 +67,15 @@ impl Link {
         self.version() >= v2::IDS_VERSION && self.log_format() >= formats::RECEIPTS
     }
 
+    /// Whether the node accepts forwarded requests.
+    pub(crate) fn forwards_writes(&self) -> bool {
+        self.version() >= v2::IDS_VERSION && self.forwards_writes.load(Relaxed)
+    }
+
     /// A recent LSN that precedes the record of any write that is sent from now on.
     pub(crate) async fn log_end(
         &self,
+        is_forwarded: bool,
         successor: Successor<'_>,
         expires: Instant,
     ) -> Result<Lsn, ClientError> {
@@ -74,8 +84,11 @@ impl Link {
             return Ok(lsn);
         }
         let left = expires.saturating_duration_since(now);
-        let (lsn, _) =
-            Box::pin(self.connection.perform_until(operation::commit::log_end(), left, successor)).await?;
+        let mut log_end = operation::commit::log_end();
+        if is_forwarded {
+            log_end.request = v2::Request::Forwarded(Box::new((Hop::ToAnyNode, log_end.request)));
+        }
+        let (lsn, _) = Box::pin(self.connection.perform_until(log_end, left, successor)).await?;
         *self.log_end.lock() = (lsn, now + LOG_END_AGE_MAX);
         Ok(lsn)
     }
@@ -113,6 +126,7 @@ impl Link {
         let report = self.connection.report(timeout).await?;
         *self.round_trip.lock() = round_trip.min(began.elapsed());
         self.log_format.fetch_max(report.log_format.unwrap_or(0), Relaxed);
+        self.forwards_writes.store(super::forwarding::accepts_forwarding(&report), Relaxed);
         self.observe(report.positions.appended.unwrap_or_default(), began);
         if report.role == Role::Rw {
             self.rw_epoch.get_or_init(|| report.epoch);
@@ -204,6 +218,13 @@ impl Connector {
         self.latest.lock().as_ref()?.outcome.borrow().clone()?.ok()
     }
 
+    /// Forgets the link if it is older than `age`. It closes when its requests in flight have ended.
+    pub(super) fn retire(&self, age: Duration) {
+        self.latest.lock().take_if(
+            |set_up| matches!(&*set_up.outcome.borrow(), Some(Ok(link)) if link.opened.elapsed() > age),
+        );
+    }
+
     fn spawn_set_up(&self) -> SetUp {
         let (address, identity) = (self.address.clone(), self.identity.clone());
         let (progress, (done, outcome)) = (Progress::default(), watch::channel(None));
@@ -217,11 +238,13 @@ impl Connector {
             done.send_replace(Some(opened.map(|(connection, round_trip)| {
                 Arc::new(Link {
                     connection,
+                    opened: Instant::now(),
                     cluster: OnceLock::new(),
                     rw_epoch: OnceLock::new(),
                     identifying: Default::default(),
                     round_trip: Mutex::new(round_trip),
                     log_format: AtomicU32::new(0),
+                    forwards_writes: AtomicBool::new(false),
                     log_end: Mutex::new((Lsn::ZERO, Instant::now())),
                 })
             })));

@@ -79,6 +79,8 @@ impl Node {
                 Ok((_, Some(lsn))) => link.observe(*lsn, began),
                 // The RW may have refused the write because that LSN was too old (I3).
                 Err(ClientError::Refused(Error::Overloaded(_))) => link.expire_log_end(),
+                // The connection to a forwarding RO outlives its RW, whose successor may have a shorter log.
+                Err(_) if link.rw_epoch().is_none() => link.expire_log_end(),
                 _ => {}
             }
             result
@@ -145,6 +147,11 @@ impl Node {
             !link.connection.is_closed() && self.pin.reject_foreign(&self.address, link.cluster()).is_ok()
         };
         self.connector.link(is_usable, silence, expires).await
+    }
+
+    /// Makes later requests open a new connection, if the current one is older than `age`.
+    pub(super) fn retire_link(&self, age: Duration) {
+        self.connector.retire(age);
     }
 
     /// The protocol version that the node is known to support, if it has reported a log format.

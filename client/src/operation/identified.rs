@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use headwater_protocol::Lsn;
+use headwater_protocol::internal::{Author, Hop};
 use headwater_protocol::request_id::{Attempt, RequestId};
 use headwater_protocol::v2::{self, Request, RequestFrame, Response};
 use tokio::time::Instant;
@@ -41,11 +42,13 @@ pub(crate) struct Identified<'a> {
     call: &'a Call,
     request: Request,
     attempt: Option<Attempt>,
+    hop: Option<Hop>,
 }
 
 impl Identified<'_> {
-    pub(crate) fn new(call: &Call, request: Request) -> Identified<'_> {
-        Identified { call, request, attempt: None }
+    /// `author` is the user for whom a node sends it.
+    pub(crate) fn new<'a>(call: &'a Call, request: Request, author: Option<&Author>) -> Identified<'a> {
+        Identified { call, request, attempt: None, hop: author.cloned().map(Hop::ToRw) }
     }
 }
 
@@ -63,6 +66,8 @@ impl Message for Identified<'_> {
         expires: Instant,
     ) -> Result<(), ClientError> {
         self.check()?;
+        // An earlier release gets the plain request: its RO names the RW, and its RW trusts the forwarding node.
+        self.hop.take_if(|_| !link.forwards_writes());
         let Call { id, is_retry, since } = self.call;
         let is_optional = !is_retry && matches!(id, None | Some(RequestId::Generated(_)));
         let needed = match self.request {
@@ -81,12 +86,16 @@ impl Message for Identified<'_> {
             return Ok(());
         };
         // I3: `since` precedes every attempt that may have been executed. Only a rollback can lower it.
-        let end = link.log_end(successor, expires).await?.get();
+        let end = link.log_end(self.hop == Some(Hop::ToAnyNode), successor, expires).await?.get();
         let lowest = if *is_retry { end.min(since.load(Relaxed)) } else { end };
         since.store(lowest, Relaxed);
         let attempt = self.attempt.insert(Attempt::first(id.clone()));
         (attempt.since, attempt.is_retry) = (Some(Lsn::new(lowest)), *is_retry);
         Ok(())
+    }
+
+    fn request_forwarding(&mut self) {
+        self.hop = Some(Hop::ToAnyNode);
     }
 
     fn has_fallback(&self) -> bool {
@@ -108,9 +117,16 @@ impl Message for Identified<'_> {
 
     fn encode(self, _version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
         let frame = RequestFrame::new(id, deadline_ms, self.request);
-        match &self.attempt {
-            Some(attempt) => frame.encode_with_id(attempt, out),
-            None => frame.encode(out),
+        match (self.hop, self.attempt) {
+            (None, Some(attempt)) => frame.encode_with_id(&attempt, out),
+            (None, None) => frame.encode(out),
+            (Some(hop), attempt) => {
+                let request = match attempt {
+                    Some(attempt) => Request::WithId(Box::new((attempt, frame.request))),
+                    None => frame.request,
+                };
+                RequestFrame::new(id, deadline_ms, Request::Forwarded(Box::new((hop, request)))).encode(out);
+            }
         }
     }
 

@@ -31,6 +31,9 @@ pub(crate) trait Message {
         async { Ok(()) }
     }
 
+    /// Asks the node that receives it to forward it to the RW, if the node can.
+    fn request_forwarding(&mut self) {}
+
     /// Whether the caller uses other requests for an RW that is too old for it.
     fn has_fallback(&self) -> bool {
         false
@@ -125,6 +128,7 @@ impl Message for v2::Request {
             v2::Request::WriteShard { .. }
             | v2::Request::SetRetention { .. }
             | v2::Request::RemoveRetention { .. } => true,
+            v2::Request::WithId(parts) => parts.1.is_write(),
             _ => false,
         }
     }
@@ -134,6 +138,7 @@ impl Message for v2::Request {
             v2::Request::V1(request) => request.bytes(),
             v2::Request::Commit { commit, .. } => commit.bytes(),
             v2::Request::WriteShard { write, .. } => write.bytes(),
+            v2::Request::WithId(parts) => parts.1.bytes(),
             v2::Request::Heads { shards, .. } => shards.iter().map(|shard| 2 + shard.as_str().len()).sum(),
             _ => 0,
         }

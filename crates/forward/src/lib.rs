@@ -1,7 +1,9 @@
-//! Sends the writes of a node's HTTP and PostgreSQL endpoints to the RW, through a native client.
+//! Sends the writes of a node's endpoints to the RW, through a native client.
 //!
-//! - That client has full access, so it sends only [`Admitted`] writes (P4).
+//! - That client has full access, so it sends only [`Admitted`] writes, and names their users to the RW (P4).
 //! - A write whose outcome is unknown is sent again only with its request id (P3).
+
+mod native;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +12,7 @@ use headwater_client::{Client, ClientError, Identity, Outcome};
 use headwater_node::memory::{BufferCharge, Memory};
 use headwater_node::{Admitted, Current, Host, Operation, Stop, Write, WriteTarget};
 use headwater_protocol::{Epoch, Error, ErrorKind};
+use headwater_security::NODE;
 use parking_lot::Mutex;
 
 /// A link is replaced once its abandoned writes may hold this much.
@@ -26,6 +29,8 @@ pub struct Forwarder {
     own_address: String,
     /// It has full access.
     identity: Identity,
+    /// The user as which the RW knows this node; empty without authentication.
+    own_user: &'static str,
     memory: Memory,
     /// Replaced whenever the role names another RW, because a superseded one may only be silent.
     current: Mutex<Option<Arc<Link>>>,
@@ -48,6 +53,7 @@ impl Forwarder {
             stop: host.stop.clone(),
             own_address,
             identity,
+            own_user: if host.guard.users.is_some() { NODE } else { "" },
             memory: host.memory().clone(),
             current: Mutex::default(),
         }
@@ -87,10 +93,16 @@ impl Forwarder {
         let Operation::Write(write, mode) = admitted.operation() else { return Err(unsupported()) };
         // I4: the gate has bound the id to its user.
         let id = if let Write::Identified(write) = write { Some(write.attempt.id.clone()) } else { None };
-        let mut sent =
-            InFlight { forwarder: self, link: self.link(target), unanswered_bytes: write.bytes() as u64 };
+        let mut sent = self.begin(target, write.bytes());
         let left = deadline.saturating_duration_since(Instant::now());
-        let mut client = sent.link.client.session().with_id(id).with_commit(*mode).with_deadline(left);
+        let mut client = sent
+            .link
+            .client
+            .session()
+            .for_author(admitted.author())
+            .with_id(id)
+            .with_commit(*mode)
+            .with_deadline(left);
         if let Some(epoch) = epoch {
             client = client.in_epoch(epoch);
         }
@@ -103,10 +115,12 @@ impl Forwarder {
             }
             _ => Err(unsupported()),
         };
-        if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
-            sent.unanswered_bytes = 0;
-        }
+        sent.end(&result);
         result
+    }
+
+    fn begin(&self, target: WriteTarget, bytes: usize) -> InFlight<'_> {
+        InFlight { forwarder: self, link: self.link(target), unanswered_bytes: bytes as u64 }
     }
 
     fn link(&self, target: WriteTarget) -> Arc<Link> {
@@ -129,6 +143,14 @@ struct InFlight<'a> {
     forwarder: &'a Forwarder,
     link: Arc<Link>,
     unanswered_bytes: u64,
+}
+
+impl InFlight<'_> {
+    fn end<T>(&mut self, result: &Result<T, ClientError>) {
+        if !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
+            self.unanswered_bytes = 0;
+        }
+    }
 }
 
 impl Drop for InFlight<'_> {

@@ -104,9 +104,11 @@ impl Current {
             Message::Operation(operation) => {
                 self.call(operation, Origin::new(arrival, deadline, &Account::unbounded())).await
             }
-            Message::Unwatch(_) | Message::View(_) | Message::Sync(..) | Message::Unsupported => {
-                Handled::unsupported().reply().await
-            }
+            Message::Unwatch(_)
+            | Message::View(_)
+            | Message::Sync(..)
+            | Message::Forwarded(_)
+            | Message::Unsupported => Handled::unsupported().reply().await,
         })
     }
 

@@ -1,5 +1,6 @@
 //! Collects the part of a node's health that does not depend on its role.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
@@ -24,6 +25,8 @@ pub struct HealthProbe {
     failover: Option<FailoverProbe>,
     election: Arc<RwLock<ElectionStatus>>,
     has_archive: bool,
+    forwards_writes: bool,
+    voter_settings: BTreeMap<String, String>,
 }
 
 impl HealthProbe {
@@ -39,6 +42,8 @@ impl HealthProbe {
             failover: host.current.failover_probe.read().clone(),
             election: host.current.election.clone(),
             has_archive: host.common.archive().is_some(),
+            forwards_writes: host.forwarder.is_some(),
+            voter_settings: host.voter_settings.clone(),
         }
     }
 
@@ -50,6 +55,9 @@ impl HealthProbe {
         health.memory_bytes = Resident::read().map(|resident| resident.total);
         health.wall_ms = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         health.has_archive = Some(self.has_archive);
+        health.forwards_writes = self.forwards_writes;
+        health.users_digest = self.guard.users.as_ref().map(|users| users.digest());
+        health.voter_settings.clone_from(&self.voter_settings);
         if let Some(probe) = &self.failover {
             probe(&mut health);
         }

@@ -6,6 +6,7 @@ pub(crate) mod check;
 pub(crate) mod security;
 mod service_manager;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZero;
@@ -20,6 +21,7 @@ use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
 use crate::config::Common;
+use crate::internal::Forward;
 use crate::internal::settings::{HostSettings, Settings};
 use crate::memory::Memory;
 use crate::native::held_port::HeldPort;
@@ -59,6 +61,8 @@ pub struct Host {
     memory: Memory,
     pub(crate) settings: HostSettings,
     pub(crate) configured_addresses: Vec<String>,
+    pub(crate) forwarder: Option<Arc<dyn Forward>>,
+    pub(crate) voter_settings: BTreeMap<String, String>,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -129,6 +133,8 @@ impl Host {
                 listener,
                 memory: Memory::default(),
                 configured_addresses: Vec::new(),
+                forwarder: None,
+                voter_settings: BTreeMap::new(),
                 settings,
                 listen,
                 held_port: Mutex::default(),
@@ -272,8 +278,11 @@ impl Host {
                 return Err(error);
             }
             let (permits, guard) = (self.places.clone(), self.guard.clone());
-            let limits =
-                Limits { memory: self.memory.clone(), ..Limits::new(entry_bytes_max, self.common.deadline) };
+            let limits = Limits {
+                memory: self.memory.clone(),
+                forwarder: self.forwarder.clone(),
+                ..Limits::new(entry_bytes_max, self.common.deadline)
+            };
             listener
                 .run_within(service, limits, permits, guard, self.runtime.handle().clone(), ended.clone())
                 .await;

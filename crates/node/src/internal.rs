@@ -1,12 +1,14 @@
 //! Shared between this workspace's crates, without any promise of stability.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_protocol::status::HealthStatus;
 
 use crate::config::Common;
 pub use crate::host::check::check_host;
-use crate::{Current, Endpoints, Host, Server, ServerError};
+pub use crate::request::gate::permissions::id_mask;
+use crate::{Admitted, Current, Endpoints, Handled, Host, Origin, Server, ServerError};
 use settings::HostSettings;
 
 /// What a crate needs to declare settings and to load them.
@@ -44,4 +46,20 @@ pub fn set_configured_addresses(host: &mut Host, addresses: Vec<String>) {
 /// Makes later roles pass their health through `probe`, which adds what the node knows about etcd and elections.
 pub fn set_failover_probe(current: &Current, probe: impl Fn(&mut HealthStatus) + Send + Sync + 'static) {
     *current.failover_probe.write() = Some(Arc::new(probe));
+}
+
+/// Sends the writes of native clients to the RW. Only a higher crate can, because it needs the client library.
+pub trait Forward: Send + Sync {
+    /// Starts a write, or a request for the log's end, that an RO has admitted. Must not block.
+    fn start(self: Arc<Self>, admitted: Admitted, origin: Origin<'_>) -> Handled;
+}
+
+/// Makes the roles that start later accept forwarded writes.
+pub fn set_forwarder(host: &mut Host, forwarder: Arc<dyn Forward>) {
+    host.forwarder = Some(forwarder);
+}
+
+/// Makes the roles that start later report the values of the settings that all voters should share.
+pub fn set_voter_settings(host: &mut Host, settings: BTreeMap<String, String>) {
+    host.voter_settings = settings;
 }

@@ -2,6 +2,7 @@
 
 mod election;
 mod fallback;
+mod forwarding;
 mod standby;
 
 use std::num::NonZeroU32;
@@ -11,6 +12,7 @@ use uuid::Uuid;
 
 pub use self::election::{ElectionMethod, ElectionPermit, EtcdMembers};
 pub use self::fallback::{RdmaFallback, verbs_reason, with_verbs_reason};
+pub use self::forwarding::{Author, Hop};
 pub use self::standby::{Fabric, PROOF_REGION, RDMA_FALLBACK, STANDBY_MAX, WithStandby};
 use crate::{Epoch, EpochStart, Lsn};
 

@@ -7,6 +7,7 @@ mod verifier;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use headwater_protocol::text::Name;
 use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramSecret;
@@ -88,6 +89,31 @@ impl Users {
     pub fn find(&self, name: &str) -> (ScramSecret, Option<Principal>) {
         let (user, principal) = self.look_up(name);
         (user.password.secret(), principal)
+    }
+
+    /// A user's current permissions, if it exists.
+    pub fn principal(&self, name: &str) -> Option<Principal> {
+        if name == NODE {
+            return Some(self.node.get().principal(name));
+        }
+        Some(self.listed.as_ref()?.get().get(name)?.principal(name))
+    }
+
+    /// A digest of the listed users, for comparing nodes. The file's order and layout do not affect it.
+    ///
+    /// Invariant: it covers no key, so it cannot confirm a guessed secret. A new secret still changes it, through its
+    /// salt, which every client receives before it has authenticated.
+    pub fn digest(&self) -> String {
+        let (mut hash, listed) = (Context::new(&SHA256), self.listed.as_ref().map(Watched::get));
+        for (name, user) in listed.iter().flat_map(|listed| listed.iter()) {
+            let shards = user.shards.encode();
+            for part in [name.as_bytes(), user.role_name().as_bytes(), shards.as_bytes(), &user.password.salt]
+            {
+                hash.update(&(part.len() as u64).to_le_bytes());
+                hash.update(part);
+            }
+        }
+        hash.finish().as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Authenticates a user by a plaintext secret. Key derivation takes milliseconds of CPU time.

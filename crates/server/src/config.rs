@@ -1,5 +1,6 @@
 //! All settings of a node.
 
+mod shared;
 mod values;
 mod warnings;
 

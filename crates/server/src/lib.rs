@@ -32,8 +32,9 @@ use headwater_archive::Archive;
 use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
+use headwater_forward::Forwarder;
 use headwater_node::config::{ConfigError, Fsync, Switch};
-use headwater_node::internal::{set_configured_addresses, start_host};
+use headwater_node::internal::{set_configured_addresses, set_forwarder, set_voter_settings, start_host};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord, Lsn};
@@ -142,6 +143,9 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     host.set_memory(memory::budget(&config, limits));
     let configured = config.ro.rw().into_iter().chain(config.ro.peers());
     set_configured_addresses(&mut host, configured.map(str::to_owned).collect());
+    set_voter_settings(&mut host, config.voter_settings());
+    let forwarder = Arc::new(Forwarder::new(&host));
+    set_forwarder(&mut host, forwarder);
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {

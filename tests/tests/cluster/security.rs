@@ -2,6 +2,7 @@
 
 mod embedded;
 mod expiry;
+mod forwarding;
 mod history_files;
 mod http_api;
 mod listing;

@@ -3,6 +3,7 @@
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
+use headwater_protocol::internal::Hop;
 use headwater_protocol::request::Request;
 use headwater_protocol::request_id::Attempt;
 use headwater_protocol::response::Response;
@@ -19,6 +20,8 @@ pub(crate) enum Message {
     /// Starts a view, once the session has connected it to its syncs.
     View(Box<ViewRequest>),
     Sync(Consistency, Lsn),
+    /// A write or a request for the log's end, on its way to the RW.
+    Forwarded(Box<(Hop, Operation)>),
     /// A request that the protocol has, but this node does not.
     Unsupported,
 }
@@ -105,8 +108,20 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::LogEnd => Operation::LogEnd,
         v2::Request::WithId(parts) => return message_with_id(*parts),
         v2::Request::WithMeta(request) => return message_with_meta(*request),
+        v2::Request::Forwarded(parts) => return forwarded_message(*parts),
         _ => return Message::Unsupported,
     })
+}
+
+/// Like [`message`], for a request that only the RW can execute.
+#[inline(never)]
+fn forwarded_message((hop, request): (Hop, v2::Request)) -> Message {
+    match message(request) {
+        Message::Operation(operation @ (Operation::Write(..) | Operation::LogEnd)) => {
+            Message::Forwarded(Box::new((hop, operation)))
+        }
+        _ => Message::Unsupported,
+    }
 }
 
 /// Like [`message`], with a request id. Only a write can have one.

@@ -26,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use crate::internal::Forward;
 use crate::memory::{BufferCharge, Memory, SocketMeter};
 use crate::request::gated::Gated;
 use crate::request::view::Syncs;
@@ -55,13 +56,14 @@ pub(crate) struct Limits {
     pub(crate) frame_bytes_max: usize,
     pub(crate) deadline: Duration,
     pub(crate) memory: Memory,
+    pub(crate) forwarder: Option<Arc<dyn Forward>>,
 }
 
 impl Limits {
     /// The role enforces `entry_bytes_max`. Here it bounds the frames that are buffered.
     pub(crate) fn new(entry_bytes_max: usize, deadline: Duration) -> Limits {
         let frame_bytes_max = (entry_bytes_max.max(REQUEST_BYTES_MIN) + 4096).min(FRAME_BYTES_MAX);
-        Limits { frame_bytes_max, deadline, memory: Memory::default() }
+        Limits { frame_bytes_max, deadline, memory: Memory::default(), forwarder: None }
     }
 
     fn deadline(&self, arrival: Instant, deadline_ms: u32) -> Instant {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use headwater_protocol::Error;
-use headwater_security::{Access, Guard, Principal, Role};
+use headwater_protocol::internal::Author;
+use headwater_protocol::text::Name;
+use headwater_security::{Access, Guard, Principal, Role, Users};
 
 use self::permissions::Permissions;
 use crate::memory::{Account, BufferCharge};
@@ -27,6 +29,8 @@ pub struct Gate {
     account: Account,
     is_sql: bool,
     access: Option<Arc<Access>>,
+    /// The node's users, against which it checks forwarded writes.
+    users: Option<Arc<Users>>,
 }
 
 /// A request that has passed a [`Gate`]. An endpoint can execute or forward nothing else, and cannot change it.
@@ -41,6 +45,9 @@ pub struct Gate {
 pub struct Admitted {
     operation: Operation,
     charge: Option<BufferCharge>,
+    /// The authenticated user of a write.
+    writer: Option<Arc<Principal>>,
+    is_sql: bool,
 }
 
 /// A request that has passed the checks that need no waiting.
@@ -53,7 +60,7 @@ pub(crate) enum Checked {
 impl Gate {
     /// The gate of a client. `user` is `None` only if authentication is off.
     pub fn new(user: Option<Arc<Principal>>, account: Account) -> Gate {
-        Gate { user, account, is_sql: false, access: None }
+        Gate { user, account, is_sql: false, access: None, users: None }
     }
 
     /// The gate of the node's own requests. It has full access, and no memory limit.
@@ -72,7 +79,7 @@ impl Gate {
         let Some(users) = &guard.users else { return self };
         let access = users.track(self.user(), false);
         access.on_revoke(self.account.closer("its user was removed or has lost permissions"));
-        Gate { access: Some(access), ..self }
+        Gate { access: Some(access), users: Some(users.clone()), ..self }
     }
 
     /// The client's user.
@@ -122,14 +129,30 @@ impl Gate {
             _ => None,
         };
         // The node itself has encoded a SQL session's catalog.
-        let Some(catalog) = catalog.filter(|_| !self.is_sql).cloned() else {
-            return Ok(Checked::Admitted(Admitted { operation, charge }));
-        };
+        let catalog = catalog.filter(|_| !self.is_sql).cloned();
+        let is_write = matches!(operation, Operation::Write(..));
+        let writer = self.user.as_ref().filter(|user| is_write && !user.name.is_empty()).cloned();
+        let admitted = Admitted { operation, charge, writer, is_sql: self.is_sql };
+        let Some(catalog) = catalog else { return Ok(Checked::Admitted(admitted)) };
         let account = self.account.clone();
         Ok(Checked::Validating(Box::pin(async move {
             reserved::check_catalog(&catalog, account.plan()).await?;
-            Ok(Admitted { operation, charge })
+            Ok(admitted)
         })))
+    }
+
+    /// P4: checks a write that the client forwards against this node's entry for its `author`. The write must still pass
+    /// [`Gate::check`], so naming a user gains a client nothing.
+    pub(crate) fn check_author(&self, author: &Author, operation: &Operation) -> Result<(), Error> {
+        let (Some(users), Operation::Write(write, _)) = (&self.users, operation) else { return Ok(()) };
+        // The response would reveal whether a user exists.
+        if !self.user().may_attach() {
+            return Err(Error::Denied("only a node may forward another user's write".into()));
+        }
+        let user = users.principal(&author.user).ok_or_else(|| {
+            Error::Denied(format!("user {} is not in the RW's users file", Name(&author.user)))
+        })?;
+        Permissions { user: &user, is_sql: author.is_sql }.write(write)
     }
 
     #[inline(always)]
@@ -152,6 +175,12 @@ impl Admitted {
         &self.operation
     }
 
+    /// The user whom a node names when it forwards this write; `None` without authentication.
+    #[doc(hidden)]
+    pub fn author(&self) -> Option<Author> {
+        self.writer.as_ref().map(|user| Author { user: user.name.clone(), is_sql: self.is_sql })
+    }
+
     /// The memory that was too small for a charge of its own. A connection with many requests in flight adds it up.
     #[inline]
     pub(crate) fn uncharged_bytes(&self) -> usize {
@@ -166,7 +195,7 @@ impl Admitted {
     /// For the deprecated methods, whose callers have authorized the request.
     #[deprecated]
     pub(crate) fn unchecked(operation: Operation) -> Admitted {
-        Admitted { operation, charge: None }
+        Admitted { operation, charge: None, writer: None, is_sql: false }
     }
 }
 

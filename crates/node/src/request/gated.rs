@@ -14,7 +14,7 @@ use crate::{Admitted, Counters, Handled, HeadRun, Lookup, Origin, Service};
 /// Log filters match this name, so it does not follow the module path.
 const LOG_TARGET: &str = "headwater_node::service";
 
-/// Apart from [`Gated::start`], its methods are those of [`Service`].
+/// Apart from [`Gated::start`] and [`Gated::is_rw`], its methods are those of [`Service`].
 pub(crate) struct Gated<S>(pub(super) Arc<S>);
 
 impl<S> Clone for Gated<S> {
@@ -46,6 +46,11 @@ impl<S: Service> Gated<S> {
             handled = holding(charge, kind, handled);
         }
         if span.is_disabled() { handled } else { handled.within(span) }
+    }
+
+    /// Whether the role executes writes itself.
+    pub(crate) fn is_rw(&self) -> bool {
+        self.0.write_target().is_some_and(|target| target.upstream.is_none())
     }
 
     #[inline]

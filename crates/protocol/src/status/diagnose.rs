@@ -1,6 +1,8 @@
 //! Derives problems from reports, without I/O. `status`, `doctor`, the metrics and the status page all use these rules.
 
+mod drift;
 mod elections;
+mod routes;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -30,15 +32,19 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
     let reports = || nodes.iter().filter_map(|(_, report)| report.as_ref().ok());
     let rws = || reports().filter(|report| report.role == Role::Rw);
     let mut problems = Vec::new();
-    if reports().next().is_some() && rws().next().is_none() {
+    let responding = Vec::from_iter(reports());
+    let has_rw = rws().next().is_some() || routes::follower_of_unreached_rw(&responding).is_some();
+    if !responding.is_empty() && !has_rw {
         problems.push(Problem { kind: NoRw, address: None, detail: "no reachable node is the RW".into() });
-        let reports = Vec::from_iter(reports());
-        problems.extend(missing_quorum(&reports).or_else(|| doubtful_quorum(&reports)));
+        problems.extend(missing_quorum(&responding).or_else(|| doubtful_quorum(&responding)));
     }
     for (address, report) in nodes {
         let mut found = Findings { address, problems: &mut problems };
         match report {
-            Err(error) => found.add(Unreachable, error),
+            Err(error) => match routes::why_not_down(address, &responding) {
+                Some(evidence) => found.add(NoRoute, format!("{evidence}; {error}")),
+                None => found.add(Unreachable, error),
+            },
             Ok(report) => {
                 found.node(report);
                 let successor =
@@ -50,6 +56,9 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
                     .find(|other| other.cluster_id == report.cluster_id && other.has_archive() == Some(true));
                 if let Some(other) = archiver.filter(|_| report.has_archive() == Some(false)) {
                     found.add(ArchiveUnset, format!("{} has an archive, but this node has none", other.name));
+                }
+                if let Some(differences) = drift::differences(report, &responding) {
+                    found.add(SettingsDiffer, differences);
                 }
             }
         }
@@ -66,7 +75,7 @@ fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
         latest.members.nodes.iter().partition(|member| can_promise(member, reports));
     (present.len() < needed).then(|| {
         let detail = format!(
-            "a promotion needs {needed} members, and reaches {}; if the others are gone for good, run \
+            "a promotion needs {needed} members, and reaches {} from this host; if the others are gone for good, run \
              `headwater promote --force`, which loses any write that only they have, and then {}",
             present.len(),
             forget_commands(absent.iter().map(|member| &member.address))

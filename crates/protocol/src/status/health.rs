@@ -1,5 +1,7 @@
 //! A node's observations about its process, disk and dependencies.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::DiskStatus;
@@ -68,6 +70,14 @@ pub struct HealthStatus {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_members: Option<EtcdMembers>,
+    /// Whether the node forwards native writes as an RO, and checks the users of forwarded writes as the RW.
+    pub forwards_writes: bool,
+    /// With authentication: a digest of its users' names, permissions and salts. No secret enters it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users_digest: Option<String>,
+    /// The values of the settings that all voters should share.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub voter_settings: BTreeMap<String, String>,
 }
 
 /// What an RO found when it last tried to elect an RW.

@@ -92,6 +92,8 @@ problem_kinds! {
         "Check the RW's `retention_every`, its log and its disk; shards grow beyond their limits meanwhile.";
     EtcdUnavailable = 16, "etcd-unavailable", Warning, "Requests to etcd fail, or it has lost a member",
         "Restore etcd; the RW steps down when its etcd leader lease expires.";
+    SettingsDiffer = 41, "settings-differ", Warning, "The nodes' users or settings differ",
+        "Copy the current users file to every node. Give all voters the same settings, and restart them one at a time.";
     ReloadFailing = 17, "reload-failing", Warning, "A security file cannot be reloaded",
         "Fix the file; its previous contents stay in use, and a restart would fail.";
     CertificateInvalid = 18, "certificate-invalid", Warning, "Peers will reject the TLS certificate",
@@ -126,6 +128,8 @@ problem_kinds! {
         "Replace the named file; with an expired certificate, new connections and failovers fail.";
     ClockJumped = 33, "clock-jumped", Warning, "The wall clock jumped",
         "Check the host's time synchronization. To restore to a point around the jump, use `--lsn`.";
+    NoRoute = 42, "no-route", Warning, "This client cannot reach the node",
+        "Reads and writes work through the other nodes. For the complete status and for control commands, use a host that reaches every node.";
 }
 
 impl ProblemKind {
@@ -133,7 +137,12 @@ impl ProblemKind {
     pub const fn is_local(self) -> bool {
         !matches!(
             self,
-            ProblemKind::NoRw | ProblemKind::StaleRw | ProblemKind::Unreachable | ProblemKind::ArchiveUnset
+            ProblemKind::NoRw
+                | ProblemKind::StaleRw
+                | ProblemKind::Unreachable
+                | ProblemKind::ArchiveUnset
+                | ProblemKind::SettingsDiffer
+                | ProblemKind::NoRoute
         )
     }
 }

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::commit::{Commit, Condition, Operation};
 use crate::feed::{FeedStart, codec as feed};
 use crate::frame::put_frame_start;
+use crate::internal::Hop;
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
@@ -149,6 +150,10 @@ pub enum Request {
         /// A strong mark has at least this LSN, if that has committed.
         floor: Lsn,
     },
+    /// A write, with or without an id, or a [`Request::LogEnd`], on its way to the RW. The response is that of the plain
+    /// request. Send it only to a node that [reports](crate::status::HealthStatus::forwards_writes) that it accepts it.
+    #[doc(hidden)]
+    Forwarded(Box<(Hop, Request)>),
 }
 
 const COMMIT: u8 = 11;
@@ -165,6 +170,7 @@ const WITH_ID: u8 = 21;
 const LOG_END: u8 = 22;
 const VIEW: u8 = 23;
 const SYNC: u8 = 24;
+const FORWARDED: u8 = 25;
 
 impl From<v1::Request> for Request {
     fn from(request: v1::Request) -> Request {
@@ -180,7 +186,7 @@ impl RequestFrame {
 
     /// Whether frames of this kind are newer than version 1.
     pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=SYNC)
+        matches!(kind, COMMIT..=FORWARDED)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
@@ -205,6 +211,11 @@ impl RequestFrame {
             Request::WithId(parts) => {
                 let (attempt, request) = *parts;
                 return RequestFrame { id, deadline_ms, request }.encode_with_id(&attempt, out);
+            }
+            Request::Forwarded(parts) => {
+                let (hop, request) = *parts;
+                RequestFrame { id, deadline_ms, request }.encode(out);
+                return wrap(out, start, FORWARDED, |out| hop.put(out));
             }
             Request::LogEnd => begin(out, LOG_END),
             Request::WriteShard { write, mode } => {
@@ -287,34 +298,40 @@ impl RequestFrame {
     pub fn encode_with_id(self, attempt: &Attempt, out: &mut BytesMut) {
         let start = out.len();
         self.encode(out);
-        let (kind, body_end) = (std::mem::replace(&mut out[start + 4], WITH_ID), out.len());
-        attempt.put(out);
-        out.put_u32_le(count(out.len() - body_end));
-        out.put_u8(kind);
-        set_length(out, start);
+        wrap(out, start, WITH_ID, |out| attempt.put(out));
     }
 
     /// Whether a frame can have long lists, which take far longer to decode than one entry of their size.
-    pub fn has_lists(kind: u8, body: &[u8]) -> bool {
-        let kind =
-            body.last().filter(|_| kind == WITH_ID).map_or(RequestFrame::plain_kind(kind), |kind| *kind);
-        matches!(kind, COMMIT..=RETENTION)
+    pub fn has_lists(mut kind: u8, mut body: &[u8]) -> bool {
+        for wrapper in [FORWARDED, WITH_ID] {
+            if kind == wrapper
+                && let Ok((inner, at)) = find_trailer(body)
+            {
+                (kind, body) = (inner, &body[..at]);
+            }
+        }
+        matches!(RequestFrame::plain_kind(kind), COMMIT..=RETENTION)
     }
 
+    /// Decodes a [`Request::WithId`] or a [`Request::Forwarded`].
     #[inline(never)]
-    fn decode_with_id(id: u64, mut body: Bytes) -> Result<RequestFrame, Malformed> {
-        let &[length @ .., kind] = body.last_chunk::<5>().ok_or_else(|| Malformed::Short(5 - body.len()))?;
-        if kind == WITH_ID {
-            return Err(Malformed::Unknown { what: "request with an id", code: kind.into() });
+    fn decode_wrapped(wrapper: u8, id: u64, mut body: Bytes) -> Result<RequestFrame, Malformed> {
+        let (kind, at) = find_trailer(&body)?;
+        // This bounds the recursion: only a forwarded request can contain another wrapper.
+        if kind == wrapper || kind == FORWARDED {
+            let what = if wrapper == WITH_ID { "request with an id" } else { "forwarded request" };
+            return Err(Malformed::Unknown { what, code: kind.into() });
         }
-        body.truncate(body.len() - 5);
-        let length = u32::from_le_bytes(length) as usize;
-        let at = body.len().checked_sub(length).ok_or_else(|| Malformed::Short(length - body.len()))?;
+        body.truncate(body.len() - TRAILER_END_BYTES);
         let mut f = Fields(body.split_off(at));
-        let attempt = Attempt::take(&mut f)?;
-        f.end()?;
         let plain = RequestFrame::decode(kind, id, body)?;
-        Ok(RequestFrame { request: Request::WithId(Box::new((attempt, plain.request))), ..plain })
+        let request = if wrapper == WITH_ID {
+            Request::WithId(Box::new((Attempt::take(&mut f)?, plain.request)))
+        } else {
+            Request::Forwarded(Box::new((Hop::take(&mut f)?, plain.request)))
+        };
+        f.end()?;
+        Ok(RequestFrame { request, ..plain })
     }
 
     /// Reads the frame of that kind, id and body (see [`frame::split`](crate::frame::split)).
@@ -330,8 +347,8 @@ impl RequestFrame {
             let v1::RequestFrame { id, deadline_ms, request } = v1::RequestFrame::decode(kind, id, body)?;
             return Ok(RequestFrame { id, deadline_ms, request: Request::V1(request) });
         }
-        if kind == WITH_ID {
-            return RequestFrame::decode_with_id(id, body);
+        if matches!(kind, WITH_ID | FORWARDED) {
+            return RequestFrame::decode_wrapped(kind, id, body);
         }
         let mut f = Fields(body);
         let deadline_ms = f.u32()?;
@@ -385,6 +402,27 @@ impl RequestFrame {
         f.end()?;
         Ok(RequestFrame { id, deadline_ms, request })
     }
+}
+
+/// A trailer ends with the length of its fields, and the kind of the request that it wraps.
+const TRAILER_END_BYTES: usize = 5;
+
+/// Gives the frame that begins at `start` the kind `wrapper`, and a trailer with the fields that `put` appends.
+fn wrap(out: &mut BytesMut, start: usize, wrapper: u8, put: impl FnOnce(&mut BytesMut)) {
+    let (kind, body_end) = (std::mem::replace(&mut out[start + 4], wrapper), out.len());
+    put(out);
+    out.put_u32_le(count(out.len() - body_end));
+    out.put_u8(kind);
+    set_length(out, start);
+}
+
+/// The kind of the request that `body` wraps, and where the trailer starts.
+fn find_trailer(body: &[u8]) -> Result<(u8, usize), Malformed> {
+    let (rest, &[length @ .., kind]) = body
+        .split_last_chunk::<TRAILER_END_BYTES>()
+        .ok_or_else(|| Malformed::Short(TRAILER_END_BYTES - body.len()))?;
+    let length = u32::from_le_bytes(length) as usize;
+    Ok((kind, rest.len().checked_sub(length).ok_or_else(|| Malformed::Short(length - rest.len()))?))
 }
 
 /// Completes the frame that begins at `start` and ends with `out`.
@@ -462,4 +500,35 @@ fn operation(f: &mut Fields) -> Result<Operation, Malformed> {
         5 => Operation::Recreate { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?) },
         code => return Err(Malformed::Unknown { what: "operation", code: code.into() }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame;
+    use crate::internal::Author;
+    use crate::request_id::RequestId;
+
+    #[test]
+    fn a_forwarded_request_can_have_an_id_but_cannot_be_nested() {
+        let forwarded = |hop: &Hop, request| Request::Forwarded(Box::new((hop.clone(), request)));
+        let with_id = |request| Request::WithId(Box::new((Attempt::first(RequestId::Generated(7)), request)));
+        let commit = || Request::Commit { commit: Commit::new(), mode: None };
+        for hop in [Hop::ToAnyNode, Hop::ToRw(Author { user: "ann".into(), is_sql: true })] {
+            for (request, is_valid, has_lists) in [
+                (forwarded(&hop, Request::LogEnd), true, false),
+                (forwarded(&hop, commit()), true, true),
+                (forwarded(&hop, with_id(commit())), true, true),
+                (forwarded(&hop, forwarded(&hop, commit())), false, false),
+                (with_id(forwarded(&hop, commit())), false, false),
+            ] {
+                let (sent, mut bytes) = (RequestFrame::new(1, 2, request), BytesMut::new());
+                sent.clone().encode(&mut bytes);
+                let frame = frame::split(&mut bytes, usize::MAX).unwrap().unwrap();
+                assert_eq!(RequestFrame::has_lists(frame.kind, &frame.body), has_lists, "{sent:?}");
+                let decoded = RequestFrame::decode(frame.kind, frame.id, frame.body);
+                assert_eq!(decoded.ok(), is_valid.then_some(sent));
+            }
+        }
+    }
 }

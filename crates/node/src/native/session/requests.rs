@@ -8,6 +8,7 @@ use std::time::Instant;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
 use headwater_protocol::frame::Frame;
+use headwater_protocol::internal::Hop;
 use headwater_protocol::{Consistency, Error, Malformed};
 use tracing::debug;
 
@@ -150,8 +151,26 @@ impl<S: Service> Session<S> {
             self.service.settle(false);
             Box::pin(unblock(|| codec::decode(frame))).await
         };
+        let mut forwarder = None;
         let (mut operation, deadline_ms) = match decoded {
             Ok((Message::Operation(operation), deadline_ms)) => (operation, deadline_ms),
+            Ok((Message::Forwarded(parts), deadline_ms)) => {
+                let (hop, operation) = *parts;
+                match hop {
+                    // P4: only a client's own request is forwarded, so none can circle between nodes.
+                    Hop::ToAnyNode if self.service.is_rw() => {}
+                    Hop::ToAnyNode => forwarder = self.limits.forwarder.clone(),
+                    // An RO rejects the write anyway, and its users may be outdated.
+                    Hop::ToRw(_) if !self.service.is_rw() => {}
+                    Hop::ToRw(author) => {
+                        if let Err(error) = self.gate.check_author(&author, &operation) {
+                            self.reject(id, error);
+                            return Ok(());
+                        }
+                    }
+                }
+                (operation, deadline_ms)
+            }
             Ok((Message::Unwatch(watch), _)) => {
                 // `finish_ready` removes the entry when the stream ends. Until then, its id cannot be reused.
                 self.watches.get(&watch).into_iter().for_each(AbortHandle::abort);
@@ -205,7 +224,11 @@ impl<S: Service> Session<S> {
             Ok(started) => {
                 let deadline = self.limits.deadline(arrival, deadline_ms);
                 let origin = Origin { arrival, deadline, account: self.gate.account(), has_fetched, fetch };
-                self.track(started, self.service.start(admitted, origin)).await;
+                let handled = match forwarder {
+                    None => self.service.start(admitted, origin),
+                    Some(forwarder) => forwarder.start(admitted, origin),
+                };
+                self.track(started, handled).await;
             }
             Err(error) => self.reject(id, error),
         }

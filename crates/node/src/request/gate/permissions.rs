@@ -42,7 +42,14 @@ impl Permissions<'_> {
             | Operation::Feed { prefix, .. } => self.prefix(prefix),
             // Never narrowed: a stored view would not notice that its user's access has changed.
             Operation::View(view) => self.user.require(Role::Reader, &view.prefix),
-            Operation::Write(write, _) => self.write(write),
+            Operation::Write(write, _) => {
+                self.write(write)?;
+                if let Write::Identified(identified) = write {
+                    self.bind(&mut identified.attempt.id)
+                } else {
+                    Ok(())
+                }
+            }
             // A status reveals no shard's contents.
             Operation::Status | Operation::LogEnd => self.user.require_role(Role::Reader),
             Operation::Command(_) => self.user.require_role(Role::Admin),
@@ -67,7 +74,7 @@ impl Permissions<'_> {
         prefix.parts().iter().try_for_each(|part| self.user.require(Role::Reader, owner(part)))
     }
 
-    fn write(self, write: &mut Write) -> Result<(), Error> {
+    pub(super) fn write(self, write: &Write) -> Result<(), Error> {
         match write {
             Write::CompareAndSet { shard, .. }
             | Write::Begin { shard, .. }
@@ -76,8 +83,11 @@ impl Permissions<'_> {
             Write::Commit(commit) => self.commit(commit),
             Write::Retention(change) => self.user.require(Role::Admin, &change.policy.prefix),
             Write::Identified(identified) => {
-                self.write(&mut identified.write)?;
-                self.bind(&mut identified.attempt.id)
+                self.write(&identified.write)?;
+                match &identified.attempt.id {
+                    RequestId::Producer { shard, .. } => self.user.require(Role::Writer, shard.as_str()),
+                    _ => Ok(()),
+                }
             }
         }
     }
@@ -113,15 +123,20 @@ impl Permissions<'_> {
     fn bind(self, id: &mut RequestId) -> Result<(), Error> {
         let principal = self.user;
         match id {
-            // No other user can guess the number, so the hash need not resist collisions.
-            RequestId::Generated(number) => *number ^= xxh3_128(principal.name.as_bytes()),
+            RequestId::Generated(number) => *number ^= id_mask(&principal.name),
             RequestId::Chosen { user: user @ None, .. } => *user = Some(principal.name.clone()),
             RequestId::Chosen { .. } if principal.may_attach() => {}
-            RequestId::Producer { shard, .. } => principal.require(Role::Writer, shard.as_str())?,
+            RequestId::Producer { .. } => {}
             _ => return Err(Error::Denied("only a node may send another user's request id".into())),
         }
         Ok(())
     }
+}
+
+/// I4: what a gate XORs into the generated request ids of `user`. No other user can guess an id, so the hash need not
+/// resist collisions.
+pub fn id_mask(user: &str) -> u128 {
+    xxh3_128(user.as_bytes())
 }
 
 /// In SQL, a marker is a row of its shard.

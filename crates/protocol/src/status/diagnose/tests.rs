@@ -115,10 +115,12 @@ fn each_degraded_state_is_found_and_nothing_else() {
 
 #[test]
 fn a_cluster_needs_exactly_one_rw() {
-    let up = |role, epoch: u64| (format!("{role}{epoch}"), Ok(node(role, &json!({ "/epoch": epoch }))));
+    let up =
+        |role, epoch: u64| (format!("{role}{epoch}"), Ok::<_, &str>(node(role, &json!({ "/epoch": epoch }))));
     let down = || ("down".to_owned(), Err("refused"));
     assert_eq!(kinds(&cluster_problems(&[up("rw", 2), up("ro", 1)])), []);
-    assert_eq!(kinds(&cluster_problems(&[down(), up("ro", 1)])), [NoRw, Unreachable]);
+    let detached = ("ro".to_owned(), Ok(node("ro", &json!({ "/upstream/connected": false }))));
+    assert_eq!(kinds(&cluster_problems(&[down(), detached])), [NoRw, Unreachable, Detached]);
     assert_eq!(kinds(&cluster_problems(&[down()])), [Unreachable]);
     let split = cluster_problems(&[up("rw", 2), up("rw", 1)]);
     assert_eq!((kinds(&split), split[0].address.as_deref()), (vec![StaleRw], Some("rw1")));
@@ -140,4 +142,45 @@ fn every_node_that_can_be_the_rw_needs_the_archive() {
     assert_eq!([lacking(true, Some(false), true), lacking(false, Some(true), true)], ["ro", "rw"]);
     assert_eq!([lacking(true, Some(true), true), lacking(false, Some(false), true)], ["", ""]);
     assert_eq!([lacking(true, None, true), lacking(true, Some(false), false)], ["", ""]);
+}
+
+#[test]
+fn a_node_that_the_members_reach_is_not_reported_as_down() {
+    let found = |role: &str, changes: Value, silent: &str| {
+        kinds(&cluster_problems(&[
+            ("tunnel".to_owned(), Ok(node(role, &changes))),
+            (silent.into(), Err("refused")),
+        ]))
+    };
+    assert_eq!(found("ro", json!({ "/failover/promotion_quorum": 2 }), "rw"), [NoRoute]);
+    assert_eq!(found("ro", json!({ "/upstream/lease_ms": 0 }), "rw"), [NoRw, Unreachable]);
+    assert_eq!(found("ro", json!({}), "mistyped"), [Unreachable]);
+    assert_eq!(found("rw", json!({}), "ro"), [NoRoute]);
+    assert_eq!(found("rw", json!({ "/replicas/0/silent_ms": 1001 }), "ro"), [Unreachable]);
+    assert_eq!(
+        found("rw", json!({ "/tolerance": { "failover": 1, "absent": ["ro"] } }), "ro"),
+        [Unreachable]
+    );
+}
+
+#[test]
+fn drift_names_the_node_and_the_setting_and_spares_earlier_releases_and_non_voters() {
+    let health =
+        |users: &str, lease: &str| json!({ "users_digest": users, "voter_settings": { "lease": lease } });
+    let found = |rw: Value, ro: Value, is_voter: bool| {
+        let ro = node("ro", &json!({ "/health": ro, "/keeps_log": is_voter }));
+        let nodes = [ro, node("rw", &json!({ "/health": rw }))];
+        let problems = cluster_problems(&nodes.map(|node| (node.address.clone(), Ok::<_, String>(node))));
+        assert!(problems.iter().all(|it| it.kind == SettingsDiffer && it.address.as_deref() == Some("ro")));
+        String::from_iter(problems.into_iter().map(|problem| problem.detail))
+    };
+    let users = "its users differ from those of rw";
+    assert_eq!(found(health("a", "1s"), health("a", "1s"), true), "");
+    assert_eq!(
+        found(health("a", "1s"), health("b", "2s"), true),
+        format!("{users}; `lease` is 2s, but 1s on rw")
+    );
+    assert_eq!(found(health("a", "1s"), health("b", "2s"), false), users);
+    assert_eq!(found(json!({}), health("b", "2s"), true), "");
+    assert_eq!(found(health("a", "1s"), json!({}), true), "");
 }
