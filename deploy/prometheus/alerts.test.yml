@@ -355,3 +355,21 @@ tests:
           - { labels: '{alertname="HeadwaterReplicaBehind", namespace="a"}', value: 1 }
           - { labels: '{alertname="HeadwaterArchiveBehind", namespace="a"}', value: 1 }
           - { labels: '{alertname="HeadwaterReplicaCutOff", namespace="b"}', value: 1 }
+
+  - name: one cluster's users differ for good, and another's lease during a rolling change
+    interval: 1m
+    input_series:
+      - { series: 'headwater_node_info{instance="a1", cluster="a"}', values: 1x70 }
+      - { series: 'headwater_node_info{instance="a2", cluster="a"}', values: 1x70 }
+      - { series: 'headwater_setting_info{instance="a1", setting="users", value="0f"}', values: 1x70 }
+      - { series: 'headwater_setting_info{instance="a2", setting="users", value="f0"}', values: 1x70 }
+      - { series: 'headwater_node_info{instance="b1", cluster="b"}', values: 1x70 }
+      - { series: 'headwater_node_info{instance="b2", cluster="b"}', values: 1x70 }
+      - { series: 'headwater_setting_info{instance="b1", setting="lease", value="1s"}', values: 1x70 }
+      - { series: 'headwater_setting_info{instance="b2", setting="lease", value="2s"}', values: 1x30 }
+      - { series: 'headwater_setting_info{instance="b2", setting="lease", value="1s"}', values: _x30 1x40 }
+    promql_expr_test:
+      - expr: count by (cluster, setting) (ALERTS{alertname="HeadwaterSettingsDiffer", alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{cluster="a", setting="users"}', value: 1 }

@@ -188,6 +188,21 @@ groups:
           description: Set the same `archive` on all nodes; nothing is archived while this node is the RW.
           runbook: docs/operations/runbooks.md#repair-the-archive
 
+      - alert: HeadwaterSettingsDiffer
+        expr: >-
+          count by (job, namespace, cluster, cluster_id, setting) (
+            count by (job, namespace, cluster, cluster_id, setting, value) (
+              headwater_setting_info * on (job, namespace, instance) group_left (cluster, cluster_id) headwater_node_info
+            )
+          ) > 1
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          problem: settings-differ
+          summary: "{{ $labels.cluster }}: The nodes' users or settings differ"
+          description: Copy the current users file to every node. Give all voters the same settings, and restart them one at a time.
+          runbook: docs/operations/runbooks.md#repair-replication
+
       - alert: HeadwaterOffloadFailing
         expr: headwater_problem{problem="offload-failing"} == 1
         for: 5m

@@ -59,6 +59,13 @@ impl Text {
         if let Some(has_archive) = report.has_archive() {
             self.gauge("headwater_archive_configured", "1 if the node has an archive set.", has_archive);
         }
+        if report.shared_settings().next().is_some() {
+            let help = "1 for the value of each setting that the nodes should share.";
+            let settings = report.shared_settings();
+            let samples =
+                settings.map(|(setting, value)| (vec![("setting", setting), ("value", value)], 1.0));
+            self.family("headwater_setting_info", "gauge", help, samples);
+        }
         if let Some(archive) = &report.archive {
             let help = "Age of the oldest committed change that is not archived.";
             self.gauge("headwater_archive_lag_seconds", help, archive.lag_ms as f64 / 1e3);

@@ -56,7 +56,7 @@ fn report(role: Role) -> NodeReport {
             "keeps_log": true,
             "health": {
                 "memory_bytes": 4096, "staleness_ms": 30, "has_archive": true, "scrubbed_ms_ago": 500,
-                "scrub_corruptions": 2, "disk": { "available_bytes": 3 },
+                "scrub_corruptions": 2, "disk": { "available_bytes": 3 }, "users_digest": "0f",
             },
             "read_lease": { "state": "held", "remaining_ms": 80 },
             "failover": { "candidate": false, "rollback_detected": true, "epochs": [] },
@@ -110,7 +110,9 @@ fn each_problem_has_an_alert_a_definition_and_a_runbook() {
             (include_str!("../../../../docs/operations/monitoring.md"), format!("| `{name}` |")),
             (include_str!("../../../../docs/operations/runbooks.md"), format!("`{name}`")),
         ] {
-            assert!(file.contains(&expected), "{expected}");
+            // Only a client can have this problem, so no node's metrics can show it.
+            let needs_no_alert = name == ProblemKind::NoRoute.name() && expected.starts_with(" problem:");
+            assert!(needs_no_alert || file.contains(&expected), "{expected}");
         }
     }
 }
