@@ -4,7 +4,7 @@ pub(crate) mod address;
 pub(crate) mod certificates;
 pub(crate) mod check;
 pub(crate) mod security;
-mod service_manager;
+pub(crate) mod service_manager;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -63,6 +63,8 @@ pub struct Host {
     pub(crate) configured_addresses: Vec<String>,
     pub(crate) forwarder: Option<Arc<dyn Forward>>,
     pub(crate) voter_settings: BTreeMap<String, String>,
+    /// Whether the program, and not [`Host::serve`], tells the service manager that the start is complete.
+    pub(crate) defers_readiness: bool,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -135,6 +137,7 @@ impl Host {
                 configured_addresses: Vec::new(),
                 forwarder: None,
                 voter_settings: BTreeMap::new(),
+                defers_readiness: false,
                 settings,
                 listen,
                 held_port: Mutex::default(),
@@ -253,9 +256,8 @@ impl Host {
         if let Some(path) = &self.common.ready_file {
             write_ready_file(path, &self.address)?;
         }
-        if let Err(error) = service_manager::notify_ready() {
-            warn!(%error, "cannot notify the service manager of readiness");
-        }
+        let message = if self.defers_readiness { "STATUS=running\n" } else { "READY=1\n" };
+        service_manager::notify_service_manager(message);
         info!(address = %self.address, "serving");
         Ok(())
     }

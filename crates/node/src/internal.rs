@@ -11,6 +11,8 @@ pub use crate::request::gate::permissions::id_mask;
 use crate::{Admitted, Current, Endpoints, Handled, Host, Origin, Server, ServerError};
 use settings::HostSettings;
 
+pub use crate::host::service_manager::{has_service_manager, notify_service_manager};
+
 /// What a crate needs to declare settings and to load them.
 pub mod settings {
     pub use crate::__declare_settings as declare_settings;
@@ -41,6 +43,11 @@ pub fn configured_addresses(host: &Host) -> &[String] {
 /// Sets [`configured_addresses`].
 pub fn set_configured_addresses(host: &mut Host, addresses: Vec<String>) {
     host.configured_addresses = addresses;
+}
+
+/// Leaves it to the caller to send `READY=1` with [`notify_service_manager`].
+pub fn defer_readiness(host: &mut Host) {
+    host.defers_readiness = true;
 }
 
 /// Makes later roles pass their health through `probe`, which adds what the node knows about etcd and elections.

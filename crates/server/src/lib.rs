@@ -20,6 +20,7 @@ mod last_reason;
 mod leave;
 mod memory;
 mod peers;
+mod readiness;
 mod startup;
 
 use std::ffi::OsString;
@@ -34,7 +35,9 @@ use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
 use headwater_forward::Forwarder;
 use headwater_node::config::{ConfigError, Fsync, Switch};
-use headwater_node::internal::{set_configured_addresses, set_forwarder, set_voter_settings, start_host};
+use headwater_node::internal::{
+    defer_readiness, set_configured_addresses, set_forwarder, set_voter_settings, start_host,
+};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord, Lsn};
@@ -146,6 +149,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     set_voter_settings(&mut host, config.voter_settings());
     let forwarder = Arc::new(Forwarder::new(&host));
     set_forwarder(&mut host, forwarder);
+    defer_readiness(&mut host);
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {
@@ -183,6 +187,7 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
         archive,
         handing_over: Arc::default(),
     };
+    readiness::spawn(&node.host, node.dir.as_deref());
     let supervisor = node.host.control().spawn(node.failover.clone().supervise_rw());
     let result = node.run_roles(server);
     supervisor.abort();

@@ -1,15 +1,18 @@
-//! What systemd requires of a node and of its units. These tests do not run systemd.
+//! What systemd requires of a node and of its units. These tests do not run systemd; `scripts/test-deploy` does.
 
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 
-use headwater_tests::cluster::{Node, free_port};
+use headwater_tests::cluster::{Node, eventually, free_port};
 use headwater_tests::internal::http_get;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::NoTls;
 
 use super::shipped::UNITS;
+
+const READY: &str = "READY=1\n";
 
 #[test]
 fn the_units_have_no_start_limit() {
@@ -17,6 +20,14 @@ fn the_units_have_no_start_limit() {
         // systemd ignores the setting in any other section.
         let (unit_section, _) = unit.split_once("[Service]").unwrap();
         assert!(unit_section.lines().any(|line| line == "StartLimitIntervalSec=0"));
+    }
+}
+
+#[test]
+fn the_units_need_no_path_for_an_archive() {
+    for unit in UNITS {
+        assert!(unit.lines().any(|line| line == "ProtectSystem=full"));
+        assert!(!unit.lines().any(|line| line.starts_with("ReadWritePaths=")));
     }
 }
 
@@ -32,12 +43,55 @@ async fn readiness_reaches_a_path_and_an_abstract_socket() {
         manager.set_nonblocking(true).unwrap();
         let mut node = Node::rw(dir.path(), name);
         node.set_variable("NOTIFY_SOCKET", variable).start().await;
-        // The notification precedes the first response.
+        until_notified(&manager, READY).await;
         node.status().await;
-        let mut message = [0; 64];
-        let length = manager.recv(&mut message).expect(name);
-        assert_eq!(&message[..length], b"READY=1\n");
     }
+}
+
+/// Reads notifications up to one that starts with `expected`. The node must not report readiness before it.
+async fn until_notified(manager: &UnixDatagram, expected: &str) {
+    let receive = || {
+        let mut message = [0; 1024];
+        let length = manager.recv(&mut message).ok()?;
+        Some(String::from_utf8(message[..length].to_vec()).unwrap())
+    };
+    let is_final = |message: &String| message.starts_with(expected) || message.starts_with(READY);
+    let message = eventually(expected, async || std::iter::from_fn(receive).find(is_final)).await;
+    assert!(message.starts_with(expected), "{message}");
+}
+
+/// Gives the node a new service manager, for its next start.
+fn manage(node: &mut Node, path: &Path) -> UnixDatagram {
+    let manager = UnixDatagram::bind(path).unwrap();
+    manager.set_nonblocking(true).unwrap();
+    node.set_variable("NOTIFY_SOCKET", path);
+    manager
+}
+
+#[tokio::test]
+async fn a_start_waits_for_a_running_cluster_but_not_for_later_nodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let secret = dir.path().join("secret");
+    let wrong_secret = dir.path().join("wrong-secret");
+    std::fs::write(&secret, "0123456789abcdef").unwrap();
+    std::fs::write(&wrong_secret, "fedcba9876543210").unwrap();
+    let mut rw = Node::rw(dir.path(), "rw");
+    let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp");
+    let manager = manage(&mut rw, &dir.path().join("bootstrap"));
+    rw.set("secret-file", secret.display()).set("peers", ro.address()).spawn();
+    until_notified(&manager, READY).await;
+    drop(manager);
+    ro.set("secret-file", secret.display()).start().await;
+    rw.ready().await;
+    ro.attached().await;
+
+    ro.kill();
+    let manager = manage(&mut ro, &dir.path().join("rejected"));
+    ro.set("secret-file", wrong_secret.display()).spawn();
+    until_notified(&manager, "STATUS=waiting: cannot connect to").await;
+    std::fs::copy(&secret, &wrong_secret).unwrap();
+    until_notified(&manager, READY).await;
+    assert_eq!(rw.status().await.replicas.len(), 1);
 }
 
 /// A full notification queue holds the node just after it has written its ready file.
