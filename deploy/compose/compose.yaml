@@ -18,6 +18,9 @@ x-node: &node
     HEADWATER_ETCD: "etcd:2379"
     # An acknowledged write is on two volumes, so a failover keeps it.
     HEADWATER_COMMIT: "flushed 1"
+    HEADWATER_HTTP_API: "on"
+    # The nodes share this volume. It allows a restore to an earlier time, but is lost with this host.
+    HEADWATER_ARCHIVE: "/var/backups/headwater"
   depends_on: [etcd]
   restart: unless-stopped
   stop_grace_period: 60s
@@ -27,17 +30,17 @@ services:
     <<: *node
     command: [rw-node, --name, rw, --advertise, "rw:7600"]
     ports: ["127.0.0.1:7600:7600", "127.0.0.1:7700:7700", "127.0.0.1:7800:7800"]
-    volumes: ["rw:/var/lib/headwater"]
+    volumes: ["rw:/var/lib/headwater", "archive:/var/backups/headwater"]
   ro-1:
     <<: *node
     command: [ro-node, --name, ro-1, --advertise, "ro-1:7600"]
     ports: ["127.0.0.1:7601:7600", "127.0.0.1:7701:7700", "127.0.0.1:7801:7800"]
-    volumes: ["ro-1:/var/lib/headwater"]
+    volumes: ["ro-1:/var/lib/headwater", "archive:/var/backups/headwater"]
   ro-2:
     <<: *node
     command: [ro-node, --name, ro-2, --advertise, "ro-2:7600"]
     ports: ["127.0.0.1:7602:7600", "127.0.0.1:7702:7700", "127.0.0.1:7802:7800"]
-    volumes: ["ro-2:/var/lib/headwater"]
+    volumes: ["ro-2:/var/lib/headwater", "archive:/var/backups/headwater"]
   # One member, because all containers share one host. There is no failover while it is down.
   etcd:
     image: quay.io/coreos/etcd:v3.5.21
@@ -73,4 +76,5 @@ volumes:
   rw:
   ro-1:
   ro-2:
+  archive:
   etcd:

@@ -5,8 +5,9 @@
 #
 # The cluster needs an RDMA device plugin, Multus, and a network on the RDMA device. The overlay adds the plugin's
 # resource and a second interface to each pod, and runs the node as root with the single capability IPC_LOCK.
+# The Pod Security Standards `baseline` and `restricted` forbid that capability.
 #
-# It has only been rendered with `kubectl kustomize`. Neither it nor the image has been run with an RDMA device.
+# It has only been applied to an API server. Neither it nor the image has been run with an RDMA device.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../kubernetes]

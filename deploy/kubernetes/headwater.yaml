@@ -1,9 +1,13 @@
-# Three voters, and three etcd members for automatic failover. First create the cluster secret and the users (docs/operations/security.md):
+# Three voters, a reader, and three etcd members for automatic failover. The pods meet the `restricted` Pod Security Standard.
+# First create the cluster secret and the users (docs/operations/security.md), and name a bucket for backups (backup.md):
 #
 #   kubectl create secret generic headwater --from-file=secret=secret --from-file=users.toml=users.toml
+#   kubectl create secret generic headwater-archive --from-literal=HEADWATER_ARCHIVE=s3://BUCKET/PREFIX \
+#     --from-literal=AWS_REGION=REGION --from-literal=AWS_ACCESS_KEY_ID=ID --from-literal=AWS_SECRET_ACCESS_KEY=KEY
 #   kubectl apply -f deploy/kubernetes/headwater.yaml
 #
-# For more read capacity, raise `replicas` of headwater-reader, not of headwater.
+# Without the secret headwater-archive, the cluster runs without backups. If you add it later, restart the pods.
+# To change the read capacity, run `kubectl scale statefulset headwater-reader --replicas N`. Do not scale headwater.
 # For RDMA, apply ../kubernetes-rdma instead. For Prometheus, see ../kubernetes-monitoring.
 # The first pod bootstraps the cluster; `headwater status` shows which node is the primary (RW) now.
 # PostgreSQL clients find it with: port=7700 target_session_attrs=read-write
@@ -50,6 +54,7 @@ data:
     # An acknowledged write is on two volumes, so a failover keeps it.
     commit = "flushed 1"
     election_timeout = "1s"
+    http_api = "on"
     etcd = "headwater-etcd-0.headwater-etcd:2379,headwater-etcd-1.headwater-etcd:2379,headwater-etcd-2.headwater-etcd:2379"
 ---
 apiVersion: policy/v1
@@ -82,7 +87,12 @@ spec:
       terminationGracePeriodSeconds: 60
       # Release 0.1.0 rejects the HEADWATER_* variables that service links inject.
       enableServiceLinks: false
-      securityContext: {runAsUser: 7600, runAsGroup: 7600, fsGroup: 7600, runAsNonRoot: true}
+      securityContext:
+        runAsUser: 7600
+        runAsGroup: 7600
+        fsGroup: 7600
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -99,6 +109,8 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+          envFrom:
+            - secretRef: {name: headwater-archive, optional: true}
           # Clients are redirected to the advertised name, so it must resolve in every namespace.
           # Only the first pod may bootstrap, and only if its volume, its peers and etcd know of no cluster.
           command:
@@ -157,7 +169,7 @@ metadata:
   labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: reader}
 spec:
   serviceName: headwater
-  replicas: 0
+  # Without `replicas`, the set starts with one pod, and applying this file again keeps its size.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: reader}
@@ -167,7 +179,12 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       enableServiceLinks: false
-      securityContext: {runAsUser: 7600, runAsGroup: 7600, fsGroup: 7600, runAsNonRoot: true}
+      securityContext:
+        runAsUser: 7600
+        runAsGroup: 7600
+        fsGroup: 7600
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -183,6 +200,8 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+          envFrom:
+            - secretRef: {name: headwater-archive, optional: true}
           command:
             - /bin/sh
             - -c
@@ -285,7 +304,12 @@ spec:
       labels: {app.kubernetes.io/name: headwater-etcd}
     spec:
       enableServiceLinks: false
-      securityContext: {runAsUser: 2379, runAsGroup: 2379, fsGroup: 2379, runAsNonRoot: true}
+      securityContext:
+        runAsUser: 2379
+        runAsGroup: 2379
+        fsGroup: 2379
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

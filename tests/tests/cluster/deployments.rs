@@ -6,9 +6,9 @@ mod shipped;
 mod systemd;
 
 use headwater_protocol::{Consistency, Epoch};
-use headwater_tests::cluster::{Cluster, PATIENCE};
+use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{shard, until_new_rw};
+use headwater_tests::internal::{NodeExt, files_under, http_get, shard, until_new_rw};
 
 use crate::fixtures::failover::append;
 
@@ -28,6 +28,8 @@ async fn kubernetes_bootstraps_once_fails_over_and_renames_its_nodes() {
 async fn compose_bootstraps_once_and_fails_over() {
     let (mut cluster, mut etcd) = shipped::compose();
     bootstraps_once_and_fails_over(&mut cluster, &mut etcd).await;
+    let archive = cluster.dir.path().join("archive");
+    eventually("the RW archives", async || files_under(&archive).pop()).await;
     warns_only_about_an_affected_etcd(&cluster, &etcd).await;
 }
 
@@ -56,6 +58,9 @@ async fn bootstraps_once_and_fails_over(cluster: &mut Cluster, etcd: &mut [Etcd]
     assert_eq!(first.commit.map(|mode| mode.to_string()).as_deref(), Some("flushed 1"));
     let client = cluster.client().await;
     append(&client, "before").await;
+    // The manifest's nodes require a user. Without the API, the response is 404.
+    let (code, body) = http_get(&cluster.rw.http_address().await, "/v1/shards/s", "").await;
+    assert!(matches!(code, 200 | 401), "{code} {body}");
 
     cluster.rw.kill();
     until_new_rw(&Vec::from_iter(&cluster.ros), epoch).await;

@@ -20,6 +20,20 @@ fn no_pod_can_exceed_its_memory_request() {
     }
 }
 
+/// `scripts/test-deploy kubernetes` checks the first two with an API server.
+#[test]
+fn the_pods_are_restricted_and_the_readers_keep_their_number() {
+    let [_, nodes, readers, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
+    for set in [nodes, readers, etcd] {
+        assert_eq!(value(set, "seccompProfile"), "{type: RuntimeDefault}");
+    }
+    assert!(!readers.contains("  replicas:"));
+    // A reader needs the archive too, for offloaded history files.
+    for set in [nodes, readers] {
+        assert_eq!(value(set, "- secretRef"), "{name: headwater-archive, optional: true}");
+    }
+}
+
 #[test]
 fn the_nodes_are_scraped_only_with_credentials() {
     assert!(!KUBERNETES.contains("prometheus.io/scrape"));

@@ -19,8 +19,8 @@ pub(super) fn kubernetes() -> (Cluster, Vec<Etcd>) {
     let [_, nodes, readers, etcd] = Vec::from_iter(KUBERNETES.split("kind: StatefulSet")).try_into().unwrap();
     // The name and the host name of each pod.
     let pods = |set: &'static str| {
-        let names = (0..value(set, "replicas").parse::<u8>().unwrap().max(1))
-            .map(|i| format!("{}-{i}", value(set, "name")));
+        let replicas = if set.contains("  replicas:") { value(set, "replicas").parse().unwrap() } else { 1 };
+        let names = (0..replicas).map(|i| format!("{}-{i}", value(set, "name")));
         names.map(|pod| (pod.clone(), format!("{pod}.{}", value(set, "serviceName"))))
     };
     // Only names that resolve in other namespaces lead to a node.
@@ -61,9 +61,14 @@ pub(super) fn compose() -> (Cluster, Vec<Etcd>) {
         |name: &str| value(&service(name), "command").replace(['[', ']', '"'], "").replace(", ", " ");
     let mut cluster = network.cluster(nodes.iter().map(|name| (name.clone(), command(name))));
     let variables = block(COMPOSE, "environment: &settings").leak();
+    let archive = value(variables, "HEADWATER_ARCHIVE").trim_matches('"');
+    let volume = cluster.dir.path().join("archive").display().to_string();
+    fs::create_dir(&volume).unwrap();
     for node in cluster.ros.iter_mut().chain([&mut cluster.rw]) {
+        assert!(value(&service(node.name()), "volumes").contains(&format!("\"archive:{archive}\"")));
         for (name, value) in variables.lines().map(|line| line.trim().split_once(": ").unwrap()) {
-            node.set_variable(name, network.localize(value.trim_matches('"'), node.name()));
+            let value = network.localize(value.trim_matches('"'), node.name());
+            node.set_variable(name, value.replace(archive, &volume));
         }
     }
     (cluster, vec![network.etcd(&service("etcd"), "etcd")])
