@@ -70,6 +70,10 @@ const DESCRIPTIONS: &[(&str, &[&str])] = &[
     ("troubleshooting.md", &["Troubleshooting", "Requests fail"]),
 ];
 
+/// Procedures that `scripts/test-deploy systemd` follows.
+const UNDER_SYSTEMD: &[(&str, &[&str])] =
+    &[("etcd.md", &["Set up etcd", "Replace a member"]), ("security.md", &["Add TLS to a running cluster"])];
+
 /// Procedures that need a container engine, Kubernetes, an RDMA device or a release build, so that no test follows them
 /// on the recommended configuration. `rdma::fallback` tests the causes of a fallback and their remedies.
 const UNTESTED: &[(&str, &[&str])] = &[
@@ -85,7 +89,7 @@ fn inline_commands(section: &Section) -> Vec<String> {
 
 #[test]
 fn every_section_with_steps_is_listed() {
-    let others = [EXAMPLES, DESCRIPTIONS, UNTESTED].concat();
+    let others = [EXAMPLES, DESCRIPTIONS, UNDER_SYSTEMD, UNTESTED].concat();
     let others = others.iter().flat_map(|(page, headings)| headings.iter().map(|heading| (*page, *heading)));
     let listed = Vec::from_iter(TESTED.iter().map(|(page, heading, ..)| (*page, *heading)).chain(others));
     listed.iter().for_each(|(page, heading)| _ = Section::new(page, heading));
