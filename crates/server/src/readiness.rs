@@ -62,7 +62,8 @@ async fn until_ready(peers: Peers, own_address: String, configured: Vec<String>,
                 if last_reason.changes_to(&why) {
                     info!(%why, "the start is not complete yet");
                 }
-                notify(format!("STATUS=waiting: {why}\n")).await;
+                // A unit with a finite `TimeoutStartSec=` must not kill a node that is only waiting.
+                notify(format!("STATUS=waiting: {why}\nEXTEND_TIMEOUT_USEC=30000000\n")).await;
             }
         }
         sleep(POLL_INTERVAL).await;

@@ -64,7 +64,7 @@ start_service() {
     runuser -u headwater -- "$role-node" --config "$etc/node.toml" --check-config >/dev/null
     # An earlier node on this host may have had the other service.
     systemctl --quiet disable headwater-rw.service headwater-ro.service
-    # The first node is not ready until the others have started.
+    # It does not wait: a node that cannot join would block it, and `headwater status` explains why.
     systemctl --quiet enable --now --no-block "$service"
 }
 

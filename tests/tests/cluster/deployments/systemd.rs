@@ -49,7 +49,7 @@ async fn readiness_reaches_a_path_and_an_abstract_socket() {
 }
 
 /// Reads notifications up to one that starts with `expected`. The node must not report readiness before it.
-async fn until_notified(manager: &UnixDatagram, expected: &str) {
+async fn until_notified(manager: &UnixDatagram, expected: &str) -> String {
     let receive = || {
         let mut message = [0; 1024];
         let length = manager.recv(&mut message).ok()?;
@@ -58,6 +58,7 @@ async fn until_notified(manager: &UnixDatagram, expected: &str) {
     let is_final = |message: &String| message.starts_with(expected) || message.starts_with(READY);
     let message = eventually(expected, async || std::iter::from_fn(receive).find(is_final)).await;
     assert!(message.starts_with(expected), "{message}");
+    message
 }
 
 /// Gives the node a new service manager, for its next start.
@@ -88,7 +89,8 @@ async fn a_start_waits_for_a_running_cluster_but_not_for_later_nodes() {
     ro.kill();
     let manager = manage(&mut ro, &dir.path().join("rejected"));
     ro.set("secret-file", wrong_secret.display()).spawn();
-    until_notified(&manager, "STATUS=waiting: cannot connect to").await;
+    let waiting = until_notified(&manager, "STATUS=waiting: cannot connect to").await;
+    assert!(waiting.contains("\nEXTEND_TIMEOUT_USEC="), "{waiting}");
     std::fs::copy(&secret, &wrong_secret).unwrap();
     until_notified(&manager, READY).await;
     assert_eq!(rw.status().await.replicas.len(), 1);

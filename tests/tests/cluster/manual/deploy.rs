@@ -13,6 +13,7 @@ ssh() { (cd hosts/$2/home && DESTDIR=.. "${@:3}" | tee ../output); }
 mkdir -p /mnt/backup/headwater"#;
 
 const ADMIN: &str = "headwater --config cluster/client/client.toml --deadline 50s";
+const TARGETS_UP: &str = r#"curl -s 127.0.0.1:9090/api/v1/targets | grep -o '"health":"up"' | wc -l"#;
 const ANN: &str = "--user ann --secret-file ann.secret";
 
 pub(super) async fn deploy(page: &mut Page) {
@@ -23,6 +24,7 @@ pub(super) async fn deploy(page: &mut Page) {
     renew(page).await;
 
     let terminal = &mut page.terminal;
+    terminal.until_succeeds(&format!("test $({TARGETS_UP}) = 4")).await;
     terminal.kill(0).await;
     terminal.succeed(&format!("{ADMIN} append orders/1 after")).await;
     // The client's directory works elsewhere, and a node's file works on its host.
@@ -50,8 +52,11 @@ async fn bootstrap(page: &mut Page) {
     let write =
         "-u admin:$(cat cluster/client/admin.secret) https://10.0.0.2:7800/v1/shards/orders%2F1 -d before";
     page.terminal.succeed(&format!("{curl} {write}")).await;
-    let scrape = "-u prometheus:$(cat cluster/prometheus/prometheus.secret) https://10.0.0.3:7800/metrics";
-    assert!(page.terminal.succeed(&format!("{curl} {scrape}")).await.contains("headwater_node_info"));
+
+    // Prometheus finds the host that is added next without a restart.
+    page.terminal.succeed("sed -i s/15s/1s/ cluster/prometheus/prometheus.yml").await;
+    let prometheus = "prometheus --config.file cluster/prometheus/prometheus.yml --storage.tsdb.path series";
+    page.terminal.succeed(&format!("{prometheus} --web.listen-address 127.0.0.1:9090 &>>~/.log &")).await;
 }
 
 async fn add_a_user_and_a_reader(page: &mut Page) {
