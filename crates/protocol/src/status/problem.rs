@@ -129,7 +129,7 @@ problem_kinds! {
     ClockJumped = 33, "clock-jumped", Warning, "The wall clock jumped",
         "Check the host's time synchronization. To restore to a point around the jump, use `--lsn`.";
     NoRoute = 42, "no-route", Warning, "This client cannot reach the node",
-        "Reads and writes work through the other nodes. For the complete status and for control commands, use a host that reaches every node.";
+        "The cluster has a working RW. For the complete status and for control commands, use a host that reaches every node.";
 }
 
 impl ProblemKind {

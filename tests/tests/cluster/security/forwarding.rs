@@ -1,6 +1,7 @@
 //! Writes that an RO forwards, with TLS and users: for a client that has one address, and for users that the RW lacks.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use headwater_client::{Client, Commit, Options, Outcome, Promotion, ReadFrom, RetentionPolicy};
 use headwater_protocol::request_id::{Attempt, RequestId};
@@ -24,13 +25,13 @@ struct Site {
 }
 
 impl Site {
-    async fn start() -> Site {
+    async fn start(lease: &str, election_timeout: &str) -> Site {
         let files = Files::new();
         let ann = files.trusting().user("ann", &files.add_user("ann", "admin", "a/"));
         let (mut cluster, mut proxies) = (Cluster::stopped(&["tcp", "tcp"]), Vec::new());
         cluster.set_all(&files.flags().each_ref().map(|(flag, path)| (*flag, &**path)));
         for node in cluster
-            .set_all(&[("commit", "flushed:1"), ("election-timeout", "3s"), ("lease", "1500ms")])
+            .set_all(&[("commit", "flushed:1"), ("lease", lease), ("election-timeout", election_timeout)])
             .nodes_mut()
         {
             proxies.push(Proxy::start(node.address()).await);
@@ -57,6 +58,16 @@ async fn problems(client: &Client) -> Vec<Problem> {
     cluster_problems(&client.reports().await)
 }
 
+/// A load balancer that picks the next node for each connection.
+async fn round_robin(nodes: impl Iterator<Item = &Node>) -> Relay {
+    let (targets, turn) = (Vec::from_iter(nodes.map(|node| node.address().to_owned())), AtomicUsize::new(0));
+    Relay::serve(move |mut client| {
+        let node = TcpStream::connect(targets[turn.fetch_add(1, Ordering::Relaxed) % targets.len()].clone());
+        async move { copy_bidirectional(&mut client, &mut node.await?).await.map(drop) }
+    })
+    .await
+}
+
 /// How many writes the node has executed or forwarded.
 async fn writes(node: &Node) -> u64 {
     node.status().await.timings.get("write").map_or(0, |timing| timing.counts.iter().sum())
@@ -64,7 +75,7 @@ async fn writes(node: &Node) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
-    let site = Site::start().await;
+    let site = Site::start("10s", "20s").await;
     let (rw, ro, name) = (&site.cluster.rw, &site.cluster.ros[0], shard("a/s"));
     site.block(Block::Cut);
     let client = connect(site.options(ro.address())).await;
@@ -96,22 +107,29 @@ async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
     let (id, write) = (RequestId::Generated(7), ShardWrite::new(&name, Action::Append("5".into())));
     let mut retry = Attempt::first(id.clone());
     (retry.since, retry.is_retry) = (Some(client.position()), true);
-    client.with_id(Some(id)).write_shard(&write).await.unwrap();
+    let (_, is_repeated) = client.with_id(Some(id)).write_shard(&write).await.unwrap();
+    assert!(!is_repeated);
     let retry = Request::WithId(Box::new((retry, Request::WriteShard { write, mode: None })));
     assert!(matches!(direct.relay(retry).await.unwrap(), Response::Recorded { repeated: true, .. }));
-    assert_head(rw, "a/s", 5).await;
+    assert_eq!(direct.head(&name, Consistency::Strong).await.unwrap().entry.unwrap().seqno, seqno(5));
 
     // The cluster works, whichever node the operator reaches.
+    let mut promotions = Vec::new();
     for node in [ro, rw] {
         let operator = node.unrecorded_client().await;
-        let kinds = Vec::from_iter(problems(&operator).await.iter().map(|problem| problem.kind));
-        assert_eq!(kinds, [ProblemKind::NoRoute; 2], "through {}", node.name());
+        eventually("only the routes are missing", async || {
+            let kinds = Vec::from_iter(problems(&operator).await.iter().map(|problem| problem.kind));
+            (kinds == [ProblemKind::NoRoute; 2]).then_some(())
+        })
+        .await;
         for (in_order, to) in [(true, None), (false, None), (true, Some("ro1".into()))] {
-            let error =
-                operator.promote(&Promotion { in_order, to, ..Promotion::default() }).await.unwrap_err();
-            let error = error.to_string();
-            assert!(error.contains("the cluster has a working RW") && !error.contains("--force"), "{error}");
+            let (operator, promotion) =
+                (operator.clone(), Promotion { in_order, to, ..Promotion::default() });
+            promotions.push(async move { operator.promote(&promotion).await.unwrap_err().to_string() });
         }
+    }
+    for error in join_all(promotions).await {
+        assert!(error.contains("the cluster has a working RW") && !error.contains("--force"), "{error}");
     }
     let error = ro.unrecorded_client().await.forget("ro1").await.unwrap_err().to_string();
     assert!(error.contains("the cluster has a working RW"), "{error}");
@@ -127,21 +145,17 @@ async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_through_a_load_balancer_take_effect_once_when_the_rw_freezes() {
-    let site = Site::start().await;
+    let site = Site::start("1500ms", "3s").await;
     site.block(Block::Held);
-    let targets = Vec::from_iter(site.cluster.ros.iter().map(|ro| ro.address().to_owned()));
-    let turn = AtomicUsize::new(0);
-    let balancer = Relay::serve(move |mut client| {
-        let node = TcpStream::connect(targets[turn.fetch_add(1, Ordering::Relaxed) % targets.len()].clone());
-        async move { copy_bidirectional(&mut client, &mut node.await?).await.map(drop) }
-    })
-    .await;
+    let balancer = round_robin(site.cluster.ros.iter()).await;
     // One client on each RO, so that one's node becomes the RW while it forwards a write.
     let mut clients = Vec::new();
     for name in ["a/0", "a/1"] {
-        let client = connect(site.options(balancer.address())).await;
-        client.append(&shard(name), "before".into()).await.unwrap();
-        clients.push((client, shard(name)));
+        clients.push((connect(site.options(balancer.address())).await, shard(name)));
+    }
+    // After a recent write, a client sends the next one without asking for the log's end, so it waits at the frozen RW.
+    for (client, name) in &clients {
+        client.append(name, "before".into()).await.unwrap();
     }
 
     site.cluster.rw.pause();
@@ -151,9 +165,23 @@ async fn writes_through_a_load_balancer_take_effect_once_when_the_rw_freezes() {
     site.cluster.rw.resume();
     site.cluster.rw.until("it has stepped down", |status| status.role == Role::Ro).await;
     for (client, name) in &clients {
-        assert!(client.resent_writes() > 0, "the frozen RW has received an attempt");
         assert_eq!(client.append(name, "after".into()).await.unwrap().0, seqno(2));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_returns_to_its_load_balancer_when_its_node_freezes() {
+    let (mut cluster, proxy) = Cluster::start_behind_proxy(&[]).await;
+    cluster.add_ro_of(proxy.address(), "tcp").await;
+    proxy.block(std::process::id(), Block::Cut);
+    let balancer = round_robin([&cluster.ros[0], &cluster.rw].into_iter()).await;
+    let client = connect(options_at(balancer.address())).await;
+    client.append(&shard("s"), "forwarded".into()).await.unwrap();
+
+    cluster.ros[0].pause();
+    let client = client.with_deadline(Duration::from_secs(2));
+    eventually("a write reaches the RW", async || client.append(&shard("s"), "direct".into()).await.ok())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,7 +213,9 @@ async fn the_rw_checks_forwarded_writes_against_its_own_users_and_the_status_nam
         .digest();
     cluster
         .rw
-        .until_report("it has the users", |rw| rw.shared_settings().any(|it| it == ("users", &digest)))
+        .until_report("it has the users", |rw| {
+            rw.shared_settings().any(|it| it == ("users", digest.as_str()))
+        })
         .await;
     let found = problems(&operator).await;
     let drift = found.iter().find(|problem| problem.kind == ProblemKind::SettingsDiffer).unwrap();

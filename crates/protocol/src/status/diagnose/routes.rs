@@ -1,6 +1,11 @@
 //! Distinguishes a node that is down from one that only the observer cannot reach.
 
+use std::time::Duration;
+
 use crate::status::{NodeReport, Role};
+
+/// The shortest silence after which an attached RO may be down.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
 
 impl NodeReport {
     /// Whether this RO proves that an RW serves, although that RW is not among the `responding` nodes.
@@ -35,6 +40,10 @@ pub(super) fn why_not_down(address: &str, responding: &[&NodeReport]) -> Option<
     }
     let rw = responding.iter().filter(|node| node.role == Role::Rw).max_by_key(|rw| rw.epoch)?;
     let is_absent = rw.tolerance.as_ref().is_some_and(|it| it.absent.iter().any(|absent| absent == address));
-    let is_attached = rw.replicas.iter().any(|ro| ro.address == address && ro.silent_ms <= super::LAG_MAX_MS);
+    // An idle RO reports twice per lease.
+    let lease = rw.shared_settings().find(|(name, _)| *name == "lease");
+    let lease = lease.and_then(|(_, value)| humantime::parse_duration(value).ok()).unwrap_or_default();
+    let is_recent = |silent_ms| Duration::from_millis(silent_ms) <= lease.max(SILENCE_MIN);
+    let is_attached = rw.replicas.iter().any(|ro| ro.address == address && is_recent(ro.silent_ms));
     (is_attached && !is_absent).then(|| format!("it is attached to {}", rw.name))
 }

@@ -157,6 +157,8 @@ fn a_node_that_the_members_reach_is_not_reported_as_down() {
     assert_eq!(found("ro", json!({}), "mistyped"), [Unreachable]);
     assert_eq!(found("rw", json!({}), "ro"), [NoRoute]);
     assert_eq!(found("rw", json!({ "/replicas/0/silent_ms": 1001 }), "ro"), [Unreachable]);
+    let idle = json!({ "/replicas/0/silent_ms": 5000, "/health/voter_settings": { "lease": "10s" } });
+    assert_eq!(found("rw", idle, "ro"), [NoRoute]);
     assert_eq!(
         found("rw", json!({ "/tolerance": { "failover": 1, "absent": ["ro"] } }), "ro"),
         [Unreachable]
