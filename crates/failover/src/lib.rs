@@ -47,7 +47,7 @@ pub mod internal {
     pub use crate::absence::next_absentees;
     pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
     pub use crate::drill::{DrillDetector, EtcdAccess};
-    pub use crate::election::abandoned::AbandonedPromises;
+    pub use crate::election::abandoned::{AbandonedPromises, Remedy};
     pub use crate::election::comeback::Comeback;
     pub use crate::election::permit::{grant_permit, permitted_method, voters_may_elect};
     pub use crate::election::preemption::{Elections, finds_holder_serving, with_elections};

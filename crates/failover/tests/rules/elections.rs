@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog};
 use headwater_failover::internal::{
-    AbandonedPromises, Comeback, Elections, VoterView, grant_permit, stall_timeout, voters_may_elect,
+    AbandonedPromises, Comeback, Elections, Remedy, VoterView, grant_permit, stall_timeout, voters_may_elect,
     with_elections,
 };
 use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
@@ -219,6 +219,25 @@ fn f27_an_rw_supersedes_only_a_promise_that_lasts_and_backs_off() {
     assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), Some(10_000));
     nodes[0].etcd_failing = true;
     assert_eq!(first_ms(|now| promises.plan(&nodes, grace, now).is_some()), None);
+}
+
+#[test]
+fn f27_an_rw_steps_down_only_if_it_cannot_commit_and_the_election_needs_it() {
+    let remedy = |members: usize, running: usize, followers: usize| {
+        let mut nodes = permitted(members, 1);
+        nodes.truncate(running);
+        nodes[0].followers = followers;
+        for ro in &mut nodes[1..] {
+            *ro = changed(&detached(ro), |ro| ro.promised = NEXT_TERM);
+        }
+        let mut promises = AbandonedPromises::default();
+        assert_eq!(promises.plan(&nodes, TIMEOUT, Duration::ZERO), None);
+        promises.plan(&nodes, TIMEOUT, TIMEOUT)
+    };
+    assert_eq!(remedy(3, 2, 0), Some(Remedy::StepDown(NEXT_TERM)));
+    assert_eq!(remedy(3, 2, 1), None, "it commits with the RO that did not respond");
+    assert_eq!(remedy(3, 3, 0), None, "the ROs elect by themselves");
+    assert_eq!(remedy(4, 2, 0), None, "no election could succeed");
 }
 
 #[test]

@@ -4,11 +4,13 @@ use std::time::{Duration, Instant};
 
 use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::election::{Departure, Handover};
-use headwater_failover::internal::{AbandonedPromises, positions_of, stall_timeout};
+use headwater_failover::internal::{AbandonedPromises, Remedy, positions_of, stall_timeout};
 use headwater_failover::promotion::{Mode, Request};
 use headwater_protocol::Epoch;
+use headwater_protocol::order::{Order, Pledge};
 use tokio::time::sleep;
 use tracing::warn;
+use uuid::Uuid;
 
 use super::{Failover, RETRY};
 use crate::last_reason::LastReason;
@@ -93,12 +95,21 @@ impl Failover {
                 continue;
             }
             let nodes = self.peers.survey().await;
-            if let Some(request) = promises.plan(&nodes, stall_timeout(elections.timeout), started.elapsed())
-            {
-                warn!("a member has promised an epoch that never started; running a switchover");
-                if let Err(error) = run_promotion(&self.peers, &request).await {
-                    warn!(%error, "handover failed");
+            match promises.plan(&nodes, stall_timeout(elections.timeout), started.elapsed()) {
+                Some(Remedy::Switchover(request)) => {
+                    warn!("a member has promised an epoch that never started; running a switchover");
+                    if let Err(error) = run_promotion(&self.peers, &request).await {
+                        warn!(%error, "handover failed");
+                    }
                 }
+                Some(Remedy::StepDown(epoch)) => {
+                    warn!("a member has promised an epoch that never started; stepping down for an election");
+                    let order = Order::StandDown(Pledge { epoch, by: Uuid::new_v4() });
+                    if let Err(error) = self.peers.command(&self.address, &order, elections.timeout).await {
+                        warn!(%error, "handover failed");
+                    }
+                }
+                None => {}
             }
         }
     }
