@@ -40,11 +40,11 @@ const VOTERS: usize = 3;
 
 /// Arguments of `init`.
 #[derive(Args, Debug)]
-#[command(group = ArgGroup::new("action").required(true))]
 #[command(group = ArgGroup::new("change").args(["add_voter", "add_reader", "renew"]).conflicts_with("ClusterOptions"))]
 pub(crate) struct InitArgs {
-    /// Names or IP addresses of the three voters, as the other hosts and the clients reach them
-    #[arg(value_name = "HOST[:PORT]", group = "action", value_parser = Host::parse)]
+    /// Names or IP addresses of the three voters, as other hosts and clients reach them; add :PORT unless it is 7600
+    #[arg(value_name = "HOST", value_parser = Host::parse)]
+    #[arg(required_unless_present = "change", conflicts_with = "change")]
     hosts: Vec<Host>,
     /// Directory for the cluster's files; keep it, and keep it private
     #[arg(long, value_name = "DIR", default_value = "cluster")]
@@ -55,13 +55,13 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = duration)]
     valid_for: Duration,
     /// Add a host that counts toward quorums to the cluster in --dir
-    #[arg(long, value_name = "HOST[:PORT]", group = "action", value_parser = Host::parse)]
+    #[arg(long, value_name = "HOST", value_parser = Host::parse)]
     add_voter: Option<Host>,
     /// Add a host that only serves reads to the cluster in --dir
-    #[arg(long, value_name = "HOST[:PORT]", group = "action", value_parser = Host::parse)]
+    #[arg(long, value_name = "HOST", value_parser = Host::parse)]
     add_reader: Option<Host>,
     /// Issue a new certificate for every host in --dir
-    #[arg(long, group = "action")]
+    #[arg(long)]
     renew: bool,
 }
 

@@ -7,6 +7,7 @@ const USERS: &str = "users";
 impl NodeReport {
     /// The names and values of the settings that this node should share with the others. `users` has a digest as its
     /// value. An earlier release reports none.
+    #[doc(hidden)]
     pub fn shared_settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let health = self.health.as_ref();
         let users = health.and_then(|health| Some((USERS, health.users_digest.as_deref()?)));
