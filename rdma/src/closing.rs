@@ -55,11 +55,14 @@ impl Closing {
                 }
                 why => tracing::warn!(transport = %self.transport, %why, "link lost"),
             }
-            for export in &self.exports {
-                export.region.ring();
-            }
+            self.ring_exports();
         }
         LinkError::Closed { why: why.clone() }
+    }
+
+    /// Wakes the owners of the exported regions.
+    pub(crate) fn ring_exports(&self) {
+        self.exports.iter().for_each(|export| export.region.ring());
     }
 }
 

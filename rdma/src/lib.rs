@@ -149,6 +149,9 @@ pub use crate::compat::Why;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::proof::{PROOF_WORDS, ProofError, Stage, proof_export, prove};
+    pub use crate::region::wake_on_ring;
+    #[cfg(not(headwater_loom))]
+    pub use crate::tcp::multiplexed::multiplexed_link;
 }
 
 /// A step of [`Link::post`].
@@ -220,6 +223,15 @@ pub trait Link: Send + Sync {
     ) -> Result<TransferId, LinkError> {
         self.post(&[transfer.buffered(buffer)?])?;
         self.post(then).map(|()| TransferId::default())
+    }
+
+    /// Sends what earlier calls could not send without blocking, and returns whether nothing is left. If something is,
+    /// the doorbells ring when another call can make progress. Only a multiplexed tcp link keeps anything back.
+    ///
+    /// Errors: [`LinkError::Closed`], also once the peer has accepted nothing for the link's timeout.
+    #[doc(hidden)]
+    fn flush(&self) -> Result<bool, LinkError> {
+        Ok(true)
     }
 
     /// Whether the link has finished reading the source of this transfer and of all earlier ones. Only verbs

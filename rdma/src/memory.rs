@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io;
 use std::marker::PhantomData;
 use std::net::TcpStream;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
 use std::time::Duration;
@@ -163,6 +163,13 @@ pub(crate) fn watch_readable(socket: &TcpStream) -> io::Result<AsyncFd<TcpStream
     let duplicate = socket.try_clone()?;
     // SAFETY: the `AsyncFd` owns the duplicate, so the descriptor stays open and unchanged until it is dropped.
     Ok(unsafe { AsyncFd::register_with_interest(duplicate, Interest::READABLE) }?)
+}
+
+/// Registers a socket with the current Tokio runtime, for reading and writing, without a further descriptor.
+pub(crate) fn watch(socket: &TcpStream) -> io::Result<AsyncFd<BorrowedFd<'_>>> {
+    let interest = Interest::READABLE | Interest::WRITABLE;
+    // SAFETY: the `AsyncFd` borrows the socket, so the descriptor stays open and unchanged until it is dropped.
+    Ok(unsafe { AsyncFd::register_with_interest(socket.as_fd(), interest) }?)
 }
 
 /// Fills `words` from `file`, starting at byte `offset`. The stores are as those of [`receive`].

@@ -90,7 +90,8 @@ fn receive(
         let seen = own.rings();
         let is_closed = link.closed();
         let left = timeout.saturating_sub(began.elapsed());
-        if seen != 0 && (step.at_word..step.at_word + step.words).all(has_arrived) {
+        let is_sent = is_closed || link.flush().unwrap_or(true);
+        if is_sent && seen != 0 && (step.at_word..step.at_word + step.words).all(has_arrived) {
             return Ok(());
         }
         if is_closed {

@@ -1,8 +1,9 @@
 use std::fmt;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
 use std::time::Duration;
 
 use headwater_sync::atomic::AtomicU64;
@@ -34,6 +35,14 @@ pub struct Region {
     mapping: Mapping,
     /// The first word of the bulk area.
     bulk_from: AtomicUsize,
+    /// See [`wake_on_ring`].
+    waker: OnceLock<Waker>,
+}
+
+/// Lets one thread wait for many regions: from now on, [`Region::ring`] also wakes `waker`. A peer on shm rings
+/// without that call, and wakes only the threads in [`Region::sleep`]. Panics if the region already has a waker.
+pub fn wake_on_ring(region: &Region, waker: Waker) {
+    assert!(region.waker.set(waker).is_ok(), "a region has at most one waker");
 }
 
 /// Why a region could not be created.
@@ -110,7 +119,8 @@ impl Region {
         };
         rustix::fs::fcntl_add_seals(&file, SIZE_SEALS).map_err(|e| failed("seal")(e.into()))?;
         let mapping = Mapping::new(file.as_fd(), words, true, true).map_err(failed("map"))?;
-        Ok(Arc::new(Region { file: Some(file), mapping, bulk_from: AtomicUsize::new(words) }))
+        let bulk_from = AtomicUsize::new(words);
+        Ok(Arc::new(Region { file: Some(file), mapping, bulk_from, waker: OnceLock::new() }))
     }
 
     /// A region that is never exported, and therefore keeps no file descriptor.
@@ -156,6 +166,9 @@ impl Region {
     /// Wakes all threads that sleep on this region, in any process. Makes no system call if there are none.
     pub fn ring(&self) {
         bell::ring(self.words());
+        if let Some(waker) = self.waker.get() {
+            waker.wake_by_ref();
+        }
     }
 
     /// The backing memfd.

@@ -14,6 +14,8 @@
 //! [`close`](crate::Link::close) revokes the peer's access: the owner's agent starts no further frame.
 
 mod agent;
+mod backlog;
+pub(crate) mod multiplexed;
 mod responses;
 mod frame;
 mod send;
@@ -33,6 +35,7 @@ use crate::closing::{Closing, Threads};
 use crate::error::{CloseReason, LinkError};
 use crate::export::{Export, Extent, RegionId};
 use crate::{Link, LinkStats, Post, Read, ReadMany, Transfer, TransferId, Transport, announce};
+use backlog::Backlog;
 use frame::Frame;
 use responses::{PendingRead, PendingReads};
 
@@ -57,7 +60,7 @@ pub fn link(
     exports: Vec<Export>,
     silence_max: Duration,
 ) -> io::Result<Arc<dyn Link>> {
-    let link = open(out.into(), agent.into(), exports, silence_max)?;
+    let link = TcpLink::with_agent_thread(open(out.into(), agent.into(), exports, silence_max)?)?;
     link.ensure_receiver()?;
     Ok(Arc::new(link))
 }
@@ -70,10 +73,11 @@ pub fn link_on_demand(
     exports: Vec<Export>,
     silence_max: Duration,
 ) -> io::Result<Arc<dyn Link>> {
-    Ok(Arc::new(open(out, agent, exports, silence_max)?))
+    Ok(Arc::new(TcpLink::with_agent_thread(open(out, agent, exports, silence_max)?)?))
 }
 
-fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> io::Result<TcpLink> {
+/// Configures the sockets as blocking ones, and exchanges the announcements.
+fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> io::Result<Shared> {
     for socket in [out.socket(), agent.socket()] {
         socket.set_nonblocking(false)?;
         socket.set_nodelay(true)?;
@@ -92,20 +96,18 @@ fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> 
     out.socket().set_read_timeout(None)?;
 
     let closing = Closing::new(Transport::Tcp, exports);
-    let shared = Arc::new(Shared {
+    Ok(Shared {
         out,
         agent,
         silence_max,
         peer,
         closing,
         posting: Mutex::default(),
+        backlog: None,
         reads: Mutex::default(),
         sends: AtomicU64::new(0),
         staged_bytes: AtomicU64::new(0),
-    });
-    let link = TcpLink { shared, threads: Mutex::default(), has_receiver: AtomicBool::new(false) };
-    link.spawn("rdma-agent", agent::run)?;
-    Ok(link)
+    })
 }
 
 /// The threads hold only [`Shared`], so dropping the last handle can close the link and join them.
@@ -117,6 +119,16 @@ struct TcpLink {
 }
 
 impl TcpLink {
+    fn new(shared: Shared) -> TcpLink {
+        TcpLink { shared: Arc::new(shared), threads: Mutex::default(), has_receiver: AtomicBool::new(false) }
+    }
+
+    fn with_agent_thread(shared: Shared) -> io::Result<TcpLink> {
+        let link = TcpLink::new(shared);
+        link.spawn("rdma-agent", agent::run)?;
+        Ok(link)
+    }
+
     fn spawn(&self, name: &str, body: fn(&Shared) -> CloseReason) -> io::Result<()> {
         let shared = self.shared.clone();
         self.threads.lock().spawn(name, move || drop(shared.close(body(&shared))))
@@ -149,6 +161,8 @@ impl Drop for TcpLink {
 ///   leaves it empty, or leaves the link closed.
 /// - `reads` holds the reads in flight, oldest first. The agent responds in order, so a response belongs to the first.
 ///   A read is added under `posting`, so the order is that of the frames. Lock `posting` before `reads`.
+/// - `backlog` is `Some` if and only if the sockets are non-blocking. While it holds any bytes, later ones go behind them.
+///   Lock `posting` before it.
 struct Shared {
     out: Wire,
     agent: Wire,
@@ -156,6 +170,7 @@ struct Shared {
     peer: Vec<Extent>,
     closing: Closing,
     posting: Mutex<Vec<u64>>,
+    backlog: Option<Mutex<Backlog>>,
     reads: Mutex<PendingReads>,
     /// For [`LinkStats`].
     sends: AtomicU64,
@@ -224,6 +239,10 @@ impl Link for TcpLink {
         self.shared.check(then)?;
         self.shared.region(transfer.region)?.allows_write(transfer.at_word, transfer.source.words())?;
         self.shared.send_transfer(transfer, then, buffer).map(|()| TransferId::default())
+    }
+
+    fn flush(&self) -> Result<bool, LinkError> {
+        self.shared.flush()
     }
 
     fn stats(&self) -> LinkStats {

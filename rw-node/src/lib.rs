@@ -31,9 +31,12 @@
 //! | --- | --- | --- |
 //! | `wal-flush` | Flushes batches, then commits them. | A parker; no wake-up call while it is busy |
 //! | `attach`, per handshake | Runs the replication handshake. | The socket |
-//! | `ship`, per RO | Writes log bytes and control words to the RO. | The progress doorbell |
-//! | `ship-embedded`, per embedded replica | The same. | The progress doorbell |
-//! | `wake-embedded`, once there is one | Wakes their shippers after commits. | A parker |
+//! | `ship-awaited` | Writes log bytes and control words to the voters and read lease holders on tcp. | A parker |
+//! | `ship-others` | The same, for the other replicas on tcp. | A parker |
+//! | `ship-catch-up` | The same, for replicas on tcp that may need the segment files. | A parker |
+//! | `ship` or `ship-embedded`, per shm or verbs link | The same, for one replica. | The progress doorbell |
+//! | `ship-rounds` | Wakes the shippers of paced replicas (S7). | A parker |
+//! | `rdma-agent`, one per 8 session threads | Executes the frames of all tcp links: fetches and progress reports. | Tokio |
 //! | `rdma-listener` | Accepts RDMA connections. | `rdma_cm` events |
 //! | Unnamed | Accepts shared memory connections. | The socket `rw.sock` |
 //!
@@ -45,7 +48,7 @@
 //! | `control` | Runs etcd leases, elections, the reconciler, read lease expiry and signals. | Tokio |
 //! | `listener` | Runs HTTP, native handshakes, status requests and control commands. | Tokio |
 //! | `checkpoint`, `scrub`, `history-*` | Maintain the [storage](headwater_storage). | Timers and queues |
-//! | `rdma-agent`, `rdma-answers`, per tcp link | Execute frames; receive responses. | The socket |
+//! | `rdma-agent`, on an RO with a tcp link | Executes the RW's frames. | The socket |
 //! | `rdma-watch`, per shm link | Detects a lost peer. | The socket |
 //! | `rdma-verbs`, per verbs link | Handles doorbells, fetches and a lost peer. | Socket and completions |
 //! | `rdma-events`, per RDMA device in use | Logs asynchronous events. | The device |
@@ -111,6 +114,7 @@ use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, Secon
 use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
+use crate::replication::ship::threads::ShipThreads;
 use crate::service::Rw;
 use crate::storage::RwLog;
 use crate::write::commit::{CommitSettings, Committer};
@@ -217,6 +221,7 @@ fn serve_epoch(
     let (fence, lost) = lease.map(|lease| Fence::new(lease, &committer, &members, &welcome)).unzip();
     let pending_links = PendingLinks::default();
     let verbs = start_rdma_listener(host, &pending_links)?;
+    let ship_threads = start_ship_threads(host, &committer)?;
     let attacher = Arc::new(Attacher {
         welcome,
         wal: wal.clone(),
@@ -230,7 +235,7 @@ fn serve_epoch(
         verbs,
         is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
         rdma_tos: host_settings(host).rdma_tos,
-        busy_poll: host_settings(host).busy_poll.unwrap_or_default(),
+        shippers: ship_threads.shippers(),
         members,
         promised_max: Default::default(),
         refused_history: Default::default(),
@@ -279,6 +284,7 @@ fn serve_epoch(
     read_lease_timer.abort();
     flusher.stop();
     detach_replicas(&committer.replicas, &closing, drained);
+    drop(ship_threads);
     if let Some(key) = floor_key {
         host.control().block_on(floor::record_end(&*key, &wal, acknowledged, next_commit.is_none()));
     }
@@ -383,7 +389,7 @@ fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, 
     let began = Arc::new(Mutex::new((Instant::now(), Span::none())));
     let begins = began.clone();
     let on_batch = move || {
-        replicas.wake_shippers();
+        replicas.schedule.appended();
         *begins.lock() = (Instant::now(), debug_span!("flush"));
     };
     let on_flushed = move |_| {
@@ -451,6 +457,13 @@ fn start_rdma_listener(host: &Host, pending_links: &PendingLinks) -> Result<Rdma
     };
     RdmaListener::open(Rdma::from(&*host.common.rdma), on_request)
         .map_err(io_error("cannot start the RDMA listener"))
+}
+
+fn start_ship_threads(host: &Host, committer: &Committer) -> Result<ShipThreads, RwError> {
+    let session_threads = host.runtime.metrics().num_workers();
+    let busy_poll = host_settings(host).busy_poll.unwrap_or_default();
+    ShipThreads::start(committer.replicas.clone(), session_threads, busy_poll)
+        .map_err(io_error("cannot start the threads that ship the log"))
 }
 
 fn start_shm_listener(listener: UnixListener, attacher: Arc<Attacher>) -> thread::JoinHandle<()> {
@@ -529,10 +542,10 @@ fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> Closed 
     Closed { drained, acknowledged, last }
 }
 
-/// Stops the shippers. After a complete drain, the ROs first get a grace period to apply the rest of the log.
+/// Closes the links. After a complete drain, the ROs first get a grace period to apply the rest of the log.
 fn detach_replicas(replicas: &Replicas, closing: &Stop, drained: bool) {
     closing.stop();
-    replicas.wake_shippers();
+    replicas.schedule.wake_all();
     if !drained {
         // The ROs cannot apply the uncommitted tail, so waiting for them would only time out.
         replicas.close_all();

@@ -90,7 +90,7 @@ pub mod log {
     pub const UNORDERED: u64 = 1 << 63;
     /// A bit of [`AWAITED`]: the RW writes [`READ_LEASE_US`]. One without [`UNORDERED`] does so before [`EPOCH`], if at all.
     pub const READ_LEASES: u64 = 1 << 62;
-    /// A bit of [`AWAITED`]: the RW may delay shipments, unless [`DEMAND`](super::progress::DEMAND) changes (M2).
+    /// A bit of [`AWAITED`]: the RW may delay shipments, unless [`DEMAND`](super::progress::DEMAND) changes (S7).
     pub const PACED: u64 = 1 << 61;
 
     /// XXH3-64 of [`FRESH_LSN`], seeded with the XXH3-64 of [`CLOCK_ECHO`].
@@ -119,7 +119,7 @@ pub mod state {
 /// | A position in [`log::AWAITED`] advances | yes |
 /// | `RECEIVED` has advanced by a quarter of the ring buffer | yes |
 /// | A new [`log::CLOCK`] arrives | the first time |
-/// | `APPLIED` or `PERSISTED` advances; over tcp and verbs, at most every 2 ms | no |
+/// | `APPLIED` or `PERSISTED` advances; over tcp and verbs, at most every 2 ms, or 200 ms if paced | no |
 /// | Half a lease has passed | no |
 ///
 /// `REQUEST` and `RELEASED` have their own write and doorbell. While `REQUEST` exceeds `RELEASED`, `RECEIVED`

@@ -113,7 +113,7 @@ impl ApplyPipeline {
         applier.tracking.add(prefix, received)
     }
 
-    /// A read waits for the log. If the RW ships it at intervals, the follower asks for it now (M2).
+    /// A read waits for the log. If the RW ships it at intervals, the follower asks for it now (S7).
     pub(crate) fn demand_log(&self) {
         if self.word(log::AWAITED) & log::PACED != 0 {
             self.demand.fetch_add(1, Ordering::Release);

@@ -24,6 +24,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 /// Progress that no commit awaits is reported at most this often. Over a network, each report costs the RW a wake-up.
 const REPORT_INTERVAL: Duration = Duration::from_millis(2);
+/// The same for a paced replica, which is one of many (S7). With the default lease, heartbeats are more frequent.
+const PACED_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// Progress is reported at the latest when 1 / `ROOM_PARTS` of the ring buffer has become free.
 const ROOM_PARTS: u64 = 4;
 /// The index of the progress word that echoes the RW's clock.
@@ -195,6 +197,7 @@ impl<'a> LogStream<'a> {
         let interval = match self.upstream.link.transport() {
             _ if !has_moved => self.heartbeat,
             Transport::Shm => Duration::ZERO,
+            _ if self.word(log::AWAITED) & log::PACED != 0 => PACED_REPORT_INTERVAL.min(self.heartbeat),
             Transport::Tcp | Transport::Verbs => REPORT_INTERVAL.min(self.heartbeat),
         };
         self.beat.map_or(Duration::ZERO, |beat| interval.saturating_sub(beat.elapsed()))

@@ -139,6 +139,15 @@ pub fn send_vectored(socket: &impl AsFd, parts: &[IoSlice<'_>]) -> io::Result<us
     socket2::SockRef::from(socket).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
 }
 
+/// Appends to `outgoing` the bytes that writing `parts` would send. The caller must send them in order, and be the
+/// connection's only writer.
+pub fn encode_for(wire: &Wire, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<()> {
+    match &wire.tls {
+        None => parts.iter().try_for_each(|part| outgoing.write_all(part)),
+        Some(tls) => tls.encrypt(parts, outgoing),
+    }
+}
+
 impl Read for Wire {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         (&*self).read(buffer)
@@ -196,20 +205,22 @@ impl Tls {
     /// must be closed.
     fn write(&self, mut socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut outgoing = self.outgoing.lock();
-        let mut written = 0;
-        {
-            let mut connection = self.connection.lock();
-            for part in parts {
-                connection.writer().write_all(part)?;
-                written += part.len();
-            }
-            while connection.wants_write() {
-                connection.write_tls(&mut *outgoing)?;
-            }
-        }
+        self.encrypt(parts, &mut outgoing)?;
         let sent = socket.write_all(&outgoing);
         outgoing.clear();
-        sent.map(|()| written)
+        sent.map(|()| parts.iter().map(|part| part.len()).sum())
+    }
+
+    /// Appends the ciphertext of `parts` to `outgoing`.
+    fn encrypt(&self, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<()> {
+        let mut connection = self.connection.lock();
+        for part in parts {
+            connection.writer().write_all(part)?;
+        }
+        while connection.wants_write() {
+            connection.write_tls(outgoing)?;
+        }
+        Ok(())
     }
 }
 

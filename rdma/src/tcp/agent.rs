@@ -18,29 +18,48 @@ const DIRECT_WORDS_MIN: usize = 2048;
 /// for a few small frames and the next write's header.
 const LOOKAHEAD_WORDS: usize = 32;
 
-/// Executes the peer's frames until the link ends, and returns the reason.
+/// Received bytes that complete no frame yet.
+pub(super) struct Frames {
+    /// It starts with a frame's header and the largest frame fits, so a full buffer completes a frame.
+    buffer: Vec<u64>,
+    filled_bytes: usize,
+    responses: Vec<u64>,
+}
+
+impl Frames {
+    pub(super) fn new() -> Frames {
+        Frames { buffer: vec![0; HEADER_WORDS + FRAME_WORDS_MAX], filled_bytes: 0, responses: Vec::new() }
+    }
+
+    pub(super) fn unfilled(&mut self) -> &mut [u8] {
+        &mut bytemuck::cast_slice_mut(&mut self.buffer)[self.filled_bytes..]
+    }
+
+    /// Executes the frames that a read of `bytes` into [`Frames::unfilled`] has completed. Returns their responses.
+    pub(super) fn execute(&mut self, shared: &Shared, bytes: usize) -> Result<&[u64], CloseReason> {
+        self.filled_bytes += bytes;
+        self.responses.clear();
+        let received = &self.buffer[..self.filled_bytes / WORD_BYTES];
+        let used_words = execute_all(&shared.closing, received, &mut self.responses)?;
+        self.buffer.copy_within(used_words..self.filled_bytes.div_ceil(WORD_BYTES), 0);
+        self.filled_bytes -= used_words * WORD_BYTES;
+        Ok(&self.responses)
+    }
+}
+
+/// Executes the peer's frames on this thread until the link ends, and returns the reason.
 pub(super) fn run(shared: &Shared) -> CloseReason {
-    // The buffer starts with a frame's header and the largest frame fits, so a full buffer completes a frame.
-    let mut buffer = vec![0u64; HEADER_WORDS + FRAME_WORDS_MAX];
-    let mut filled_bytes = 0;
-    let mut responses = Vec::new();
+    let mut frames = Frames::new();
     loop {
-        filled_bytes = match receive(shared, &mut buffer, filled_bytes) {
-            Ok(bytes) => bytes,
+        let buffered = std::mem::take(&mut frames.filled_bytes);
+        let received = receive(shared, &mut frames.buffer, buffered);
+        let responses = match received.and_then(|bytes| frames.execute(shared, bytes)) {
+            Ok(responses) => responses,
             Err(why) => return why,
         };
-        let used_words =
-            match execute_all(&shared.closing, &buffer[..filled_bytes / WORD_BYTES], &mut responses) {
-                Ok(words) => words,
-                Err(why) => return why,
-            };
-        buffer.copy_within(used_words..filled_bytes.div_ceil(WORD_BYTES), 0);
-        filled_bytes -= used_words * WORD_BYTES;
-
-        if let Err(e) = (&shared.agent).write_all(bytemuck::cast_slice(&responses)) {
+        if let Err(e) = (&shared.agent).write_all(bytemuck::cast_slice(responses)) {
             return CloseReason::of_io(e, CloseReason::Stuck(shared.silence_max));
         }
-        responses.clear();
     }
 }
 
@@ -89,7 +108,7 @@ fn receive_direct(
 }
 
 /// Interprets the result of one read. An interrupted read has received nothing.
-fn received_bytes(shared: &Shared, result: io::Result<usize>) -> Result<usize, CloseReason> {
+pub(super) fn received_bytes(shared: &Shared, result: io::Result<usize>) -> Result<usize, CloseReason> {
     match result {
         Ok(0) => Err(CloseReason::PeerGone),
         Ok(bytes) => Ok(bytes),

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::sockopt::set_tcp_cork;
 
@@ -126,6 +127,7 @@ impl Shared {
     ) -> Result<(), LinkError> {
         let mut sent = 0;
         loop {
+            let first = sent;
             let end = memory.len().min(sent + GATHERED_FRAMES_MAX * FRAME_WORDS_MAX);
             let mut headers = [[0; HEADER_WORDS]; GATHERED_FRAMES_MAX];
             let mut spans = [Span::private(&[]); 2 * GATHERED_FRAMES_MAX + 1];
@@ -136,12 +138,21 @@ impl Shared {
                 (sent, used) = (sent + payload.len(), used + 2);
             }
             let is_last = sent == memory.len();
-            spans[used] = Span::private(if is_last { trailer } else { &[] });
+            let trailer = if is_last { trailer } else { &[] };
+            spans[used] = Span::private(trailer);
             let mut rest = &mut spans[..=used];
             Span::advance(&mut rest, 0);
-            while !rest.is_empty() {
-                let bytes = self.attempt(|| memory::send(socket, rest))?;
+            let mut backlog = self.backlog.as_ref().map(Mutex::lock);
+            let mut accepted = 0;
+            while !rest.is_empty() && backlog.as_ref().is_none_or(|backlog| backlog.is_empty()) {
+                let Some(bytes) = self.attempt(|| memory::send(socket, rest))? else { break };
                 Span::advance(&mut rest, bytes);
+                accepted += bytes;
+            }
+            if let Some(backlog) = backlog.as_mut().filter(|_| !rest.is_empty()) {
+                let words = framed(transfer, first, &memory[first..end]).chain(trailer.iter().copied());
+                backlog.push_words(words, accepted);
+                self.count_staged(size_of_val(&memory[first..end]).saturating_sub(accepted));
             }
             if is_last {
                 return Ok(());
@@ -160,13 +171,20 @@ impl Shared {
     ) -> Result<(), LinkError> {
         let mut left = bytes;
         while left > 0 {
-            self.sends.fetch_add(1, Ordering::Relaxed);
-            match rustix::fs::sendfile(socket, file, Some(&mut offset), left) {
+            let sent = if self.backlog.as_ref().is_none_or(|backlog| backlog.lock().is_empty()) {
+                self.sends.fetch_add(1, Ordering::Relaxed);
+                rustix::fs::sendfile(socket, file, Some(&mut offset), left)
+            } else {
+                Err(Errno::AGAIN)
+            };
+            match sent {
                 Ok(sent @ 1..) => left -= sent,
                 Err(Errno::INTR) => {}
-                Err(error @ (Errno::AGAIN | Errno::TIMEDOUT)) => return Err(self.fail(error.into())),
-                // Fall back to a read and a send. That works on a file system without `sendfile`, and otherwise shows
-                // whether the file or the socket has failed.
+                Err(error @ (Errno::AGAIN | Errno::TIMEDOUT)) if self.backlog.is_none() => {
+                    return Err(self.fail(error.into()));
+                }
+                // Fall back to a read and a send. That works on a file system without `sendfile`, lets the backlog keep
+                // what a full socket does not accept, and otherwise shows whether the file or the socket has failed.
                 Ok(0) | Err(_) => {
                     buffer.resize(left.div_ceil(WORD_BYTES), 0);
                     let rest = &mut bytemuck::cast_slice_mut(buffer)[..left];
@@ -186,20 +204,35 @@ impl Shared {
 
     fn send_bytes<const N: usize>(&self, parts: [&[u8]; N]) -> Result<(), LinkError> {
         let mut parts = parts.map(IoSlice::new);
+        if let Some(backlog) = &self.backlog {
+            backlog.lock().push(&self.out, &parts).map_err(|error| self.fail(error))?;
+            return self.flush().map(drop);
+        }
         let mut rest = &mut parts[..];
         while rest.iter().any(|part| !part.is_empty()) {
             let bytes = self.attempt(|| (&self.out).write_vectored(rest))?;
-            IoSlice::advance_slices(&mut rest, bytes);
+            IoSlice::advance_slices(&mut rest, bytes.unwrap_or_default());
         }
         Ok(())
     }
 
-    /// Makes one send call, and returns the bytes that it sent. A failure closes the link.
-    fn attempt(&self, send: impl FnOnce() -> io::Result<usize>) -> Result<usize, LinkError> {
+    /// See [`Link::flush`](crate::Link::flush).
+    pub(super) fn flush(&self) -> Result<bool, LinkError> {
+        self.closing.check()?;
+        let backlog = self.backlog.as_ref().map(Mutex::lock);
+        let Some(mut backlog) = backlog.filter(|backlog| !backlog.is_empty()) else { return Ok(true) };
+        self.sends.fetch_add(1, Ordering::Relaxed);
+        backlog.flush(self.out.socket(), self.silence_max).map_err(|error| self.fail(error))
+    }
+
+    /// Makes one send call, and returns the bytes that it sent, or `None` if a non-blocking socket is full. A failure
+    /// closes the link.
+    fn attempt(&self, send: impl FnOnce() -> io::Result<usize>) -> Result<Option<usize>, LinkError> {
         self.sends.fetch_add(1, Ordering::Relaxed);
         match send() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
-            sent => sent.map_err(|error| self.fail(error)),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(Some(0)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && self.backlog.is_some() => Ok(None),
+            sent => sent.map(Some).map_err(|error| self.fail(error)),
         }
     }
 
@@ -220,4 +253,16 @@ impl Shared {
 /// The header of the frame that carries `count` words of `transfer`, from its word `first` on.
 fn header(transfer: Transfer<'_>, first: usize, count: usize) -> [u64; HEADER_WORDS] {
     Frame::Write { region: transfer.region, at_word: transfer.at_word + first, count }.encode()
+}
+
+/// The frames that carry `memory`, which is the part of `transfer` from its word `first` on.
+fn framed<'a>(
+    transfer: Transfer<'a>,
+    first: usize,
+    memory: &'a [AtomicU64],
+) -> impl Iterator<Item = u64> + 'a {
+    memory.chunks(FRAME_WORDS_MAX).enumerate().flat_map(move |(frame, payload)| {
+        let header = header(transfer, first + frame * FRAME_WORDS_MAX, payload.len());
+        header.into_iter().chain(payload.iter().map(|word| word.load(Ordering::Relaxed)))
+    })
 }

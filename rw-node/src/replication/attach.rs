@@ -12,7 +12,7 @@ mod stream;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
@@ -35,10 +35,10 @@ use tracing::{info, warn};
 use crate::lease::leader::Fence;
 use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
-use crate::replication::embedded::STACK_BYTES;
 use crate::replication::rdma_listener::RdmaListener;
 use crate::replication::replicas::Replica;
-use crate::replication::ship::Shipper;
+use crate::replication::ship::threads::{STACK_BYTES, Shippers};
+use crate::replication::ship::{ShipTask, Shipper};
 use crate::write::commit::Committer;
 use link::{LinkRequest, close_on_revoke};
 pub(crate) use link::{PendingLinks, SecondConnection};
@@ -72,7 +72,7 @@ pub(crate) struct Attacher {
     pub(crate) is_rdma_enabled: bool,
     /// The type of service that ROs are expected to choose.
     pub(crate) rdma_tos: Option<u8>,
-    pub(crate) busy_poll: Duration,
+    pub(crate) shippers: Arc<Shippers>,
     pub(crate) members: Arc<Members>,
     /// The highest epoch that an attaching RO has promised, so that each is logged once.
     pub(crate) promised_max: AtomicU64,
@@ -236,10 +236,8 @@ impl Attacher {
         let standby = self.standby.take(token, &hello)?;
         let (shipper, start) =
             self.open(stream, hello.clone(), handshake_revision, attach, last_write, standby)?;
-        self.committer.replicas.add(shipper.replica.clone(), move || {
-            shipper.run(start);
-            drop(reader);
-        })?;
+        self.committer.replicas.add(&shipper.replica)?;
+        self.shippers.run(ShipTask::new(shipper, start, reader))?;
         // Join again: a node with the same id may have replaced this RO's member entry before it was attached (F3).
         self.members.join(&hello, format).map_err(io::Error::other)?;
         Ok(())
@@ -344,7 +342,6 @@ impl Attacher {
             stop: self.stop.clone(),
             closing: self.closing.clone(),
             fence: self.fence.clone(),
-            busy_poll: self.busy_poll,
             is_embedded: false,
             _access: None,
         }

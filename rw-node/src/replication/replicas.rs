@@ -3,12 +3,11 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use headwater_failover::membership::IdClaims;
 use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
-use headwater_protocol::regions::{log, progress, region};
+use headwater_protocol::regions::progress;
 use headwater_protocol::status::ReplicaStatus;
 use headwater_protocol::{History, Lsn};
 use headwater_rdma::{Link, Region};
@@ -16,6 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
 use crate::replication::embedded::Embedded;
+use crate::replication::schedule::Schedule;
 use crate::write::condition::ReplicaPositions;
 
 /// Log filters match this name, so it does not follow the module path.
@@ -33,7 +33,7 @@ pub(crate) struct Replica {
     /// Why it is not on a better transport; empty if there is none.
     pub(crate) why: String,
     pub(crate) link: Arc<dyn Link>,
-    /// The progress words that the RO writes. The shipper sleeps on this region's doorbell.
+    /// The progress words that the RO writes. This region's doorbell wakes its shipper.
     pub(crate) progress: Arc<Region>,
     pub(crate) shipped: AtomicU64,
     pub(crate) from_segments: AtomicBool,
@@ -95,12 +95,14 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// The same for non-voters, if there is a voter: the next RW must not wait for a frozen one (F20).
 const NON_VOTER_GRACE: Duration = Duration::from_millis(100);
 
-/// The attached ROs. Each has a shipper thread that ends when its link closes.
+/// The attached ROs. Each has a shipper, which removes it when its link closes.
 ///
 /// Lock order: `retained`, `attached`, `counted`.
 #[derive(Default)]
 pub(crate) struct Replicas {
-    pub(crate) embedded: Arc<Embedded>,
+    pub(crate) embedded: Embedded,
+    /// It covers both the ROs and the embedded replicas.
+    pub(crate) schedule: Arc<Schedule>,
     attached: Mutex<Arc<Vec<Arc<Replica>>>>,
     /// The role has ended, so no RO may attach. Accessed only under the lock of `attached`.
     is_closed: AtomicBool,
@@ -108,7 +110,6 @@ pub(crate) struct Replicas {
     counted: Mutex<HashSet<Uuid>>,
     /// Notified when an RO is removed from `attached`.
     detached: Condvar,
-    shippers: Mutex<Vec<JoinHandle<()>>>,
     /// For each RO that fetches a checkpoint: from which LSN the log is retained, and until when.
     retained: Mutex<Vec<(Uuid, Lsn, Instant)>>,
     /// No detached voter has been sent a later LSN in this epoch.
@@ -117,7 +118,7 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     pub(crate) fn new(embedded: Embedded) -> Replicas {
-        Replicas { embedded: Arc::new(embedded), ..Replicas::default() }
+        Replicas { embedded, ..Replicas::default() }
     }
 
     /// Retains the log after `from` until `node` attaches, or for [`RETAIN_MAX`].
@@ -185,15 +186,8 @@ impl Replicas {
         attached.iter().filter(has).count() >= needed
     }
 
-    /// Wakes the shippers, because the log has grown or is ending.
-    pub(crate) fn wake_shippers(&self) {
-        self.attached.lock().iter().for_each(|replica| replica.progress.ring());
-        self.embedded.wake();
-    }
-
     pub(crate) fn close_all(&self) {
         self.attached.lock().iter().for_each(|replica| replica.link.close());
-        self.wake_shippers();
     }
 
     /// The positions of the ROs that count toward the commit quorum.
@@ -232,29 +226,8 @@ impl Replicas {
         replica.map_or(0, |replica| replica.word(progress::CLOCK_ECHO))
     }
 
-    /// Writes the commit LSN to every RO (S1), or wakes the RO's shipper if that write could block.
-    ///
-    /// Between stamping and applying a batch, strong reads need a second timestamp and may wait. On a busy
-    /// host that window is mostly scheduling delay, so the committing thread writes the word itself over shm,
-    /// and over verbs if the queue has room. Over tcp, a stalled peer would block all commits.
-    pub(crate) fn publish(&self, published: Lsn) {
-        // A copy of the list, so that the lock is not held across a write, which may close a failed link.
-        let attached = self.attached.lock().clone();
-        for replica in attached.iter() {
-            let written = replica.link.write_now(region::LOG, log::FLUSHED, &[published.get()]);
-            if !written.unwrap_or(false) {
-                replica.progress.ring();
-            }
-        }
-        self.embedded.wake();
-    }
-
-    /// Adds an RO in place of its earlier link, and starts its shipper.
-    pub(crate) fn add(
-        &self,
-        replica: Arc<Replica>,
-        ship: impl FnOnce() + Send + 'static,
-    ) -> std::io::Result<()> {
+    /// Adds an RO in place of its earlier link. Start its shipper only afterwards, because that removes it again.
+    pub(crate) fn add(&self, replica: &Arc<Replica>) -> std::io::Result<()> {
         let mut attached = self.attached.lock();
         if self.is_closed.load(Ordering::Relaxed) {
             replica.link.close();
@@ -270,21 +243,7 @@ impl Replicas {
         all.push(replica.clone());
         drop(attached);
         replaced.iter().for_each(|other| other.link.close());
-        // The shipper starts only now. It thus reads any commit LSN that `publish` wrote before the RO was listed, and
-        // its final `remove` cannot precede the insertion.
-        match std::thread::Builder::new().name("ship".into()).spawn(ship) {
-            Ok(shipper) => {
-                let mut shippers = self.shippers.lock();
-                shippers.retain(|shipper| !shipper.is_finished());
-                shippers.push(shipper);
-                Ok(())
-            }
-            Err(error) => {
-                replica.link.close();
-                self.remove(&replica);
-                Err(error)
-            }
-        }
+        Ok(())
     }
 
     pub(crate) fn remove(&self, replica: &Arc<Replica>) {
@@ -296,7 +255,7 @@ impl Replicas {
     }
 
     /// Waits up to [`SHUTDOWN_GRACE`] for the ROs to detach, which each does once it has the complete log. Then closes
-    /// the remaining links and joins the shippers.
+    /// the remaining links.
     pub(crate) fn shut_down(&self) {
         self.embedded.close();
         let began = Instant::now();
@@ -315,13 +274,6 @@ impl Replicas {
                 "RO did not catch up within the shutdown grace period; closing its link"
             );
             replica.link.close();
-        }
-        drop(attached);
-        let shippers = std::mem::take(&mut *self.shippers.lock());
-        for shipper in shippers {
-            if shipper.join().is_err() {
-                tracing::error!(target: LOG_TARGET, "a shipper panicked");
-            }
         }
     }
 

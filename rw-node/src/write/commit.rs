@@ -269,7 +269,7 @@ impl Committer {
     }
 
     /// Resumes commits whenever a read lease expires (L6). A shipper cannot: it may have ended, or be blocked in
-    /// a send. Runs until it is aborted.
+    /// a post. Runs until it is aborted.
     pub(crate) async fn expire_read_leases(self: Arc<Self>) {
         let mut has_expired = false;
         loop {
@@ -317,7 +317,7 @@ impl Committer {
         // Pairs with the fence in `ShipState::send`. A shipper that overwrites the word below with an older commit LSN
         // then sees this one, and sends it.
         fence(Ordering::SeqCst);
-        self.replicas.publish(to);
+        self.replicas.schedule.committed(to);
         let published = Instant::now();
         self.stages.stamp.record(published - began);
 

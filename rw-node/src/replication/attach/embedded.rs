@@ -19,6 +19,7 @@ use uuid::{Builder, Uuid, Version};
 
 use super::standby::Charge;
 use super::{AttachError, Attacher, LOG_TARGET, Stream, next_request};
+use crate::replication::ship::ShipTask;
 
 /// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
 const MEMORY_BYTES: u64 = 1 << 20;
@@ -92,12 +93,9 @@ impl Attacher {
             }
             Request::Link(ToRw::Attach(attach)) => {
                 let (shipper, start) = self.open(stream, hello, 0, attach, None, standby)?;
-                let replica = shipper.replica.clone();
-                let added = self.committer.replicas.embedded.add(&replica, move || {
-                    shipper.run(start);
-                    drop((resources, for_verbs));
-                });
-                Ok(added.inspect_err(|_| replica.link.close())?)
+                let replica = &shipper.replica;
+                self.committer.replicas.embedded.add(replica).inspect_err(|_| replica.link.close())?;
+                Ok(self.shippers.run(ShipTask::new(shipper, start, (resources, for_verbs)))?)
             }
             _ => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use dashmap::DashMap;
 use headwater_protocol::regions::{PROBE_WORDS, region};
 use headwater_protocol::replication::{STEP_MAX, ToRo, Transport, send};
-use headwater_rdma::internal::PROOF_WORDS;
-use headwater_rdma::{Access, Export, Link, Region, shm, tcp, verbs};
+use headwater_rdma::internal::{PROOF_WORDS, multiplexed_link};
+use headwater_rdma::{Access, Export, Link, Region, shm, verbs};
 use headwater_security::Wire;
 use uuid::Uuid;
 
@@ -95,7 +95,7 @@ impl Attacher {
             }
             (Transport::Tcp, Stream::Tcp(out) | Stream::Embedded(out, _)) => {
                 let SecondConnection::Tcp(agent) = second()? else { return Err(AttachError::OtherTransport) };
-                tcp::link(out, agent, exports, timeout)?
+                multiplexed_link(&self.shippers.agents, out, agent, exports, timeout)?
             }
             (Transport::Verbs, Stream::Tcp(stream) | Stream::Embedded(stream, _)) => {
                 let SecondConnection::Verbs(request) = second()? else {

@@ -1,5 +1,6 @@
 //! An RO for tests: its progress words are written by the test, and its link goes nowhere.
 
+use headwater_protocol::regions::log;
 use headwater_rdma::{CloseReason, LinkError, Read, RegionId, Transport};
 
 use super::*;
@@ -39,7 +40,7 @@ impl Replicas {
         if counts {
             self.counted.lock().insert(replica.node);
         }
-        self.add(replica.clone(), || {}).unwrap();
+        self.add(&replica).unwrap();
         replica
     }
 }

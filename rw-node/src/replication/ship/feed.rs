@@ -15,12 +15,13 @@ use headwater_rdma::{LinkError, Post, Source, Transfer, TransferId, Transport};
 use headwater_wal::{SegmentReader, Wal};
 use tracing::warn;
 
-use super::{LOG_TARGET, ShipError};
+use super::{LOG_TARGET, ShipError, Shipper};
 use crate::replication::replicas::Replica;
 
 /// The largest shipment over shm and verbs. With its control words, it fits into one chain of work requests.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// The largest shipment over tcp, where each one costs system calls and a short packet.
+/// The largest shipment to an RO over tcp, where each one costs system calls and a short packet. Embedded replicas get
+/// the smaller ones, because a stalled link keeps a copy of one, and they can be many.
 const TCP_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The payload of one shipment.
@@ -68,18 +69,24 @@ impl Feed {
         self.next >= end
     }
 
+    /// Whether the next chunk is not in the newer half of the ring buffer, and may therefore come from a segment.
+    pub(super) fn is_far_behind(&self, wal: &Wal) -> bool {
+        let from = wal.history().next_start(self.next);
+        from < wal.appended() && wal.ring().recent(from, 1).is_none()
+    }
+
     /// Selects the next chunk for an RO that has reported `received`, or `None` if there is nothing to send.
     pub(super) fn next_chunk<'a>(
         &mut self,
-        wal: &'a Wal,
-        replica: &Replica,
+        shipper: &'a Shipper,
         received: Lsn,
     ) -> Result<Option<Chunk<'a>>, ShipError> {
+        let Shipper { wal, replica, is_embedded, .. } = shipper;
         self.validate(wal, replica, received)?;
         let (ring, from) = (wal.ring(), wal.history().next_start(self.next));
         let log_end = wal.history().end_of_epoch_at(from).unwrap_or_else(|| wal.appended());
-        let bytes_max =
-            if replica.link.transport() == Transport::Tcp { TCP_CHUNK_BYTES } else { CHUNK_BYTES };
+        let is_ro_on_tcp = replica.link.transport() == Transport::Tcp && !is_embedded;
+        let bytes_max = if is_ro_on_tcp { TCP_CHUNK_BYTES } else { CHUNK_BYTES };
         let end = log_end.min(from.advance(bytes_max));
         // The RO cannot have received more than it was sent.
         let mut words = chunk_words(from, end, received.min(self.tail.max(from)), ring.bytes());
@@ -150,7 +157,7 @@ impl Feed {
     }
 
     /// Validates the chunks that the link has read, and goes back to the first one that may be torn (S5).
-    fn validate(&mut self, wal: &Wal, replica: &Replica, received: Lsn) -> Result<(), LinkError> {
+    pub(super) fn validate(&mut self, wal: &Wal, replica: &Replica, received: Lsn) -> Result<(), LinkError> {
         while let Some(&(from, id)) = self.unvalidated.front() {
             // Check completion before `holds`, which must show that the bytes were intact after the link's last read.
             let is_complete = replica.link.is_complete(id)?;

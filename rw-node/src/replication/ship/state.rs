@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use headwater_node::lease_clock_us;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, progress, region, state};
-use headwater_rdma::Post;
+use headwater_rdma::{LinkError, Post};
+use headwater_wal::Wal;
 
 use super::feed::Feed;
 use super::lease_relay::LeaseRelay;
@@ -63,16 +64,42 @@ impl ShipState {
         tail.wrapping_add(committed)
     }
 
-    /// Processes the RO's progress and posts at most one shipment. May block on the link.
-    pub(super) fn step(&mut self, shipper: &Shipper) -> Result<Step, ShipError> {
+    /// Whether the replica has been told that it is paced.
+    pub(super) fn is_paced(&self) -> bool {
+        self.written[AWAITED] & log::PACED != 0
+    }
+
+    pub(super) fn is_far_behind(&self, wal: &Wal) -> bool {
+        self.feed.is_far_behind(wal)
+    }
+
+    /// Writes the words that precede all others on a link.
+    pub(super) fn announce(&self, shipper: &Shipper) -> Result<(), LinkError> {
+        if !shipper.grants_read_leases() {
+            return Ok(());
+        }
+        shipper.replica.link.write(
+            region::LOG,
+            log::READ_LEASE_US,
+            &[shipper.committer.settings.read_lease_us],
+        )
+    }
+
+    /// Processes the RO's progress and posts at most one shipment. May block on a verbs link.
+    pub(super) fn step(&mut self, shipper: &Shipper, is_paced: bool) -> Result<Step, ShipError> {
         let link = &shipper.replica.link;
         if link.closed() {
             // On a closed link, this fails with the reason for the closure.
             link.ring(region::LOG)?;
         }
         self.read_progress(shipper);
+        // Nothing is posted behind a backlog, which thus holds at most one shipment.
+        if !link.flush()? {
+            self.feed.validate(&shipper.wal, &shipper.replica, self.positions[0])?;
+            return Ok(Step::Idle(shipper.heartbeat));
+        }
         self.read_lease.send(&shipper.replica)?;
-        self.send(shipper)
+        self.send(shipper, is_paced)
     }
 
     /// Commits what the RO's progress allows. It precedes `send`, which then writes the new commit LSN.
@@ -97,25 +124,27 @@ impl ShipState {
         }
         if shipper.grants_read_leases() && self.read_lease.needs_update(replica, committer, has_moved) {
             committer.advance();
-        } else if has_moved && !shipper.is_embedded {
+        } else if has_moved && replica.keeps_log {
             committer.advance_if_awaited();
         }
     }
 
     /// Posts the next chunk of the log, if any, and the control words, if they changed or a heartbeat is due.
-    fn send(&mut self, shipper: &Shipper) -> Result<Step, ShipError> {
+    fn send(&mut self, shipper: &Shipper, is_paced: bool) -> Result<Step, ShipError> {
         let Shipper { replica, wal, committer, heartbeat, .. } = shipper;
         let began = Instant::now();
         let [received, ..] = self.positions;
-        // M2: a read waits for a timestamp that it has seen. Loaded first, so that `appended` covers that record.
+        // S7: a read waits for a timestamp that it has seen. Loaded first, so that `appended` covers that record.
         let demand = replica.word(progress::DEMAND);
         let is_demanded = std::mem::replace(&mut self.demand, demand) != demand;
         let appended = wal.appended();
-        let chunk = self.feed.next_chunk(wal, replica, received)?;
+        let chunk = self.feed.next_chunk(shipper, received)?;
         let (has_chunk, tail) = (chunk.is_some(), self.feed.tail_after(chunk.as_ref()));
 
         let closing = shipper.closing.is_stopped();
-        let mut due = self.beat.is_none_or(|beat| beat.elapsed() >= *heartbeat);
+        // A heartbeat that is almost due goes with a round, and needs no wake-up of its own.
+        let interval = if is_paced && has_chunk { *heartbeat * 3 / 4 } else { *heartbeat };
+        let mut due = self.beat.is_none_or(|beat| beat.elapsed() >= interval);
         let now = (due || closing || self.echoed == 0).then(lease_clock_us);
         // The RO takes a commit LSN that comes with a clock echo as proof of freshness. It must therefore cover every
         // write that a client has seen, including a batch that is applied but not yet published.
@@ -125,12 +154,11 @@ impl ShipState {
         let stopping = closing && tail == committed;
         let state = if stopping { state::STOPPING } else { state::RUNNING };
         // Read after the log, because a record's condition is noted before it is appended.
-        let awaited = if shipper.is_embedded { 0 } else { committer.awaited() };
-        let is_paced = shipper.is_embedded && committer.replicas.embedded.is_paced(&replica.progress);
+        let awaited = if replica.keeps_log { committer.awaited() } else { 0 };
         let flags = log::UNORDERED
             | if shipper.grants_read_leases() { log::READ_LEASES } else { 0 }
             | if is_paced { log::PACED } else { 0 };
-        let has_new_pace = (flags ^ self.written[AWAITED]) & log::PACED != 0;
+        let has_new_pace = is_paced != self.is_paced();
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
         let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, committed), now]);
         // The first echo is sent at once, because the RO serves no strong read without it.
@@ -172,8 +200,8 @@ impl ShipState {
             fence(Ordering::SeqCst);
         }
 
-        // An embedded replica gets later records at its next wake-up, in one batch (M2).
-        let is_done = shipper.is_embedded && self.feed.has_sent(appended);
+        // A paced replica gets later records in the next round, as one batch (S7).
+        let is_done = is_paced && self.feed.has_sent(appended);
         if !is_done && (has_chunk || committer.published() != committed) {
             return Ok(Step::Busy);
         }

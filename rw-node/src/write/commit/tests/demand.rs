@@ -1,9 +1,10 @@
-//! A paced embedded replica asks for the log (M2).
+//! A paced replica asks for the log (S7).
 
 use headwater_rdma::Region;
 
 use super::*;
-use crate::replication::ship::Shipper;
+use crate::replication::ship::threads::run_alone;
+use crate::replication::ship::{ShipTask, Shipper};
 
 #[track_caller]
 fn wait_until(is_true: impl Fn() -> bool) {
@@ -22,7 +23,6 @@ fn m2_a_demand_during_a_commit_gets_that_commit() {
     let start = committer.published();
     replica.set_word(progress::RECEIVED, start.get());
     replica.set_word(progress::CLOCK, headwater_node::lease_clock_us());
-    // The committer does not know the replica, so only the demand wakes its shipper.
     let shipper = Shipper {
         replica: replica.clone(),
         wal: test.wal.clone(),
@@ -33,12 +33,13 @@ fn m2_a_demand_during_a_commit_gets_that_commit() {
         stop: Stop::default(),
         closing: Stop::default(),
         fence: None,
-        busy_poll: Duration::ZERO,
         is_embedded: true,
         _access: None,
     };
-    let shipper = std::thread::spawn(move || shipper.run(start));
+    let shipper = std::thread::spawn(move || run_alone(ShipTask::new(shipper, start, ()), Duration::ZERO));
     wait_until(|| shipped.load(Ordering::SeqCst) == start.get());
+    // Only the demand wakes the shipper from now on.
+    committer.replicas.schedule.remove(&replica.progress);
 
     let commit = committer.commit_lock.lock();
     let condition = CommitCondition { mode: CommitMode::Local, fallback: None };

@@ -1,0 +1,171 @@
+//! Links without threads of their own, for an owner with many peers. One task serves each, and no call blocks.
+
+use std::io::{self, IoSlice, Read as _};
+use std::os::fd::BorrowedFd;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_security::Wire;
+use parking_lot::Mutex;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::agent::{Frames, received_bytes};
+use super::backlog::Backlog;
+use super::{Shared, TcpLink, open};
+use crate::error::{CloseReason, Violation};
+use crate::memory::watch;
+use crate::{Access, Export, Link};
+
+/// After it has received more than this in one call, a link lets the others take a turn.
+const TURN_BYTES: usize = 4096;
+
+/// Like [`link`](super::link), but a task on `runtime` executes the peer's frames, and the link ends with that runtime.
+///
+/// What the socket does not accept at once is copied and kept. The caller must [flush](Link::flush) it before it posts
+/// more, whenever a doorbell rings, and at least every quarter of `silence_max`.
+///
+/// The link only writes: it treats the peer's readable regions as absent.
+pub fn multiplexed_link(
+    runtime: &Handle,
+    out: Wire,
+    agent: Wire,
+    exports: Vec<Export>,
+    silence_max: Duration,
+) -> io::Result<Arc<dyn Link>> {
+    let mut shared = open(out, agent, exports, silence_max)?;
+    shared.out.socket().set_nonblocking(true)?;
+    shared.agent.socket().set_nonblocking(true)?;
+    shared.backlog = Some(Mutex::default());
+    shared.peer.retain(|extent| extent.access == Access::Write);
+    let mut link = TcpLink::new(shared);
+    *link.has_receiver.get_mut() = true;
+    let open = CloseOnDrop(link.shared.clone());
+    runtime.spawn(async move {
+        let why = serve(&open.0).await;
+        open.0.close(why);
+    });
+    Ok(Arc::new(link))
+}
+
+/// Closes a link whose task is cancelled, because nothing would execute the peer's frames.
+struct CloseOnDrop(Arc<Shared>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close(CloseReason::Here);
+    }
+}
+
+/// Serves both connections until the link ends, and returns the reason.
+async fn serve(shared: &Shared) -> CloseReason {
+    let (agent, out) = match (watch(shared.agent.socket()), watch(shared.out.socket())) {
+        (Ok(agent), Ok(out)) => (agent, out),
+        (Err(error), _) | (_, Err(error)) => return CloseReason::Io(Arc::new(error)),
+    };
+    let Err(why) = tokio::select! {
+        biased;
+        ended = execute_frames(shared, &agent) => ended,
+        ended = watch_out(shared, &out) => ended,
+    };
+    why
+}
+
+type Ended = Result<std::convert::Infallible, CloseReason>;
+
+async fn execute_frames(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> Ended {
+    let mut frames = Frames::new();
+    let mut responses = Backlog::default();
+    let mut heard_at = Instant::now();
+    // The timer is moved only when it fires, and not for each frame.
+    let mut timer = pin!(sleep_until(heard_at + shared.silence_max));
+    loop {
+        let ready = tokio::select! {
+            biased;
+            ready = socket.readable() => Some(ready.map_err(|_| CloseReason::Here)?),
+            () = &mut timer => None,
+        };
+        // The socket is read even after the timer, because this process may have been the one that was stopped.
+        let unfilled = frames.unfilled();
+        let room = unfilled.len();
+        let bytes = match (&shared.agent).read(unfilled) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                match ready {
+                    Some(mut ready) => ready.clear_ready(),
+                    None if heard_at.elapsed() < shared.silence_max => {
+                        timer.as_mut().reset(heard_at + shared.silence_max);
+                    }
+                    None => return Err(CloseReason::Silent(shared.silence_max)),
+                }
+                continue;
+            }
+            result => received_bytes(shared, result)?,
+        };
+        // A short read has emptied the socket. With TLS, further records may be buffered.
+        if let Some(mut ready) = ready.filter(|_| (1..room).contains(&bytes))
+            && shared.agent.plaintext_socket().is_some()
+        {
+            ready.clear_ready();
+        }
+        let words = frames.execute(shared, bytes)?;
+        if !words.is_empty() {
+            respond(shared, socket, &mut responses, words).await?;
+        }
+        heard_at = Instant::now();
+        if bytes > TURN_BYTES {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+/// Sends `words`. Meanwhile no further frame is received, which bounds `backlog`.
+async fn respond(
+    shared: &Shared,
+    socket: &AsyncFd<BorrowedFd<'_>>,
+    backlog: &mut Backlog,
+    words: &[u64],
+) -> Result<(), CloseReason> {
+    let failed = |error| CloseReason::of_io(error, CloseReason::Stuck(shared.silence_max));
+    backlog.push(&shared.agent, &[IoSlice::new(bytemuck::cast_slice(words))]).map_err(failed)?;
+    while !backlog.flush(shared.agent.socket(), shared.silence_max).map_err(failed)? {
+        if let Ok(ready) = timeout(shared.silence_max, socket.writable()).await {
+            ready.map_err(|_| CloseReason::Here)?.clear_ready();
+        }
+    }
+    Ok(())
+}
+
+/// Rings the doorbells when `out` has room again, and detects its end.
+async fn watch_out(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> Ended {
+    loop {
+        let mut ready =
+            socket.ready(Interest::READABLE | Interest::WRITABLE).await.map_err(|_| CloseReason::Here)?;
+        let events = ready.ready();
+        ready.clear_ready();
+        // A closed socket stays ready, so this must end the link then.
+        if events.is_readable() || events.is_write_closed() {
+            match (&shared.out).read(&mut [0]) {
+                Ok(0) => return Err(CloseReason::PeerGone),
+                Ok(_) => return Err(Violation::Unasked.into()),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                    // A timeout means that sent data was not acknowledged.
+                    return Err(CloseReason::of_io(error, CloseReason::Stuck(2 * shared.silence_max)));
+                }
+                Err(_) if events.is_read_closed() || events.is_write_closed() => {
+                    return Err(CloseReason::PeerGone);
+                }
+                Err(_) => {}
+            }
+        }
+        // A sender may hold the lock for long, and may be about to keep bytes back.
+        let is_idle = |backlog: &Mutex<Backlog>| backlog.try_lock().is_some_and(|backlog| backlog.is_empty());
+        if !shared.backlog.as_ref().is_some_and(is_idle) {
+            shared.closing.ring_exports();
+        }
+    }
+}
