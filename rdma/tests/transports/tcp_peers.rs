@@ -1,6 +1,7 @@
 //! The tcp transport against faulty peers, which the tests play on raw sockets.
 
 mod bulk;
+mod multiplexed;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};

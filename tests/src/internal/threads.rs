@@ -53,6 +53,11 @@ impl Trace {
         Some(trace)
     }
 
+    /// What it has printed so far. A call appears when it begins.
+    pub fn output(&self) -> String {
+        fs::read_to_string(self.output.path()).unwrap()
+    }
+
     /// Detaches, and returns how often each system call began.
     pub fn calls(mut self) -> BTreeMap<String, usize> {
         kill_process(Pid::from_child(&self.strace), Signal::TERM).unwrap();

@@ -37,10 +37,14 @@ pub(crate) fn without_errors(figures: Value) -> Result<Value> {
     }
 }
 
-async fn connect(servers: &Running, access: Access) -> Result<Connection> {
+async fn connect(servers: &Running, access: Access, index: usize) -> Result<Connection> {
     Ok(match (access, &servers.system) {
         (Access::Primary | Access::Blocking(_), system) => system.connect(Reads::Primary).await,
         (Access::Strong, system) => system.connect(Reads::Replica).await,
+        (Access::EachReplica, _) => {
+            let ro = servers.cluster()?.node(1 + index % servers.setup.ros);
+            Connection::to_node(ro.address(), Reads::Replica).await
+        }
         (Access::Eventual, system) => system.connect(Reads::Eventual).await,
         (Access::Commit(mode), _) => servers.cluster()?.connect_with(mode).await,
         (Access::Remote, System::Postgresql(primary)) => primary.connect_remotely().await,
@@ -67,7 +71,8 @@ async fn fill(connection: &Connection, shard: &str, load: Load) -> Result<Stream
 
 /// Writers fill their own shards. Readers wait until the replica serves theirs.
 async fn workers(servers: &Running, load: Load, shards: &Arc<[String]>) -> Result<Vec<Worker>> {
-    let connections = try_join_all((0..load.connections).map(|_| connect(servers, load.access))).await?;
+    let connections =
+        try_join_all((0..load.connections).map(|index| connect(servers, load.access, index))).await?;
     let worker = async |index: usize| {
         let (connection, mut streams) = (connections[index % load.connections].clone(), Vec::new());
         for shard in shards.iter().skip(index).step_by(load.clients).filter(|_| load.writes > 0) {
@@ -111,7 +116,7 @@ impl Clients {
         let (shards, written) = (new_shards(load.shards), new_shards(background.shards));
         let background = workers(&servers, background, &written).await?;
         if load.writes == 0 {
-            let primary = connect(&servers, Access::Primary).await?;
+            let primary = connect(&servers, Access::Primary, 0).await?;
             for shards in shards.chunks(256) {
                 try_join_all(shards.iter().map(|shard| fill(&primary, shard, load))).await?;
             }

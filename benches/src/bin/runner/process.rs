@@ -29,6 +29,15 @@ pub(crate) fn threads(pid: u32) -> Result<Vec<i32>> {
     Ok(threads.flatten().filter_map(|thread| thread.file_name().to_str()?.parse().ok()).collect())
 }
 
+/// How often the process's current threads have been given a CPU.
+pub(crate) fn wake_ups(pid: u32) -> Result<u64> {
+    let of_thread = |thread: i32| {
+        let text = fs::read_to_string(format!("/proc/{pid}/task/{thread}/schedstat")).ok()?;
+        text.split_whitespace().nth(2)?.parse::<u64>().ok()
+    };
+    Ok(threads(pid)?.into_iter().filter_map(of_thread).sum())
+}
+
 /// Measures a process's CPU time in ns, including that of threads that exit. `/proc` only has ticks of 10 ms.
 pub(crate) struct CpuTimer(nix::time::ClockId, Duration);
 

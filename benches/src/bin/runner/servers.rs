@@ -40,6 +40,8 @@ pub(crate) struct Setup {
     pub(crate) ros: usize,
     pub(crate) transport: &'static str,
     pub(crate) flags: &'static [(&'static str, &'static str)],
+    /// Flags for the ROs alone.
+    pub(crate) ro_flags: &'static [(&'static str, &'static str)],
     /// Whether the nodes are those of `--baseline`.
     pub(crate) is_baseline: bool,
     /// Whether the nodes require authentication, with [`SECRET`].
@@ -56,6 +58,7 @@ pub(crate) const fn headwater(ros: usize, transport: &'static str) -> Setup {
         ros,
         transport,
         flags: &[],
+        ro_flags: &[],
         is_baseline: false,
         has_secret: false,
     }
@@ -149,6 +152,9 @@ impl Servers {
         let programs = if setup.is_baseline { &self.baseline } else { &self.programs }.as_deref();
         let cluster = Headwater::new(dirs, setup.ros, setup.transport, programs)?;
         let mut cluster = setup.flags.iter().fold(cluster, |cluster, (flag, value)| cluster.set(flag, value));
+        for ro in 1..=setup.ros {
+            setup.ro_flags.iter().for_each(|(flag, value)| _ = cluster.node_mut(ro).set(flag, value));
+        }
         if setup.has_secret {
             let file = dirs.primary.join("secret");
             std::fs::write(&file, SECRET)?;

@@ -18,6 +18,8 @@ pub(crate) enum Access {
     /// The primary, from the replica's side of the link.
     Remote,
     Strong,
+    /// Strong reads, with the connections spread over all ROs.
+    EachReplica,
     Eventual,
     /// Requests that bypass the client libraries.
     Blocking(Driver),

@@ -52,7 +52,7 @@ async fn m2_no_read_waits_for_a_round_of_wake_ups() {
     for replica in &replicas {
         assert_local(replica, &writer).await;
     }
-    let waker = threads::named(cluster.rw.pid(), &["wake-embedded"]);
+    let waker = threads::named(cluster.rw.pid(), &["ship-rounds"]);
     let Some(_stalled) = Trace::attach(&waker, "inject=all:delay_exit=600s").await else { return };
     for (round, replica) in replicas.iter().cycle().take(30).enumerate() {
         let (seqno, lsn) = writer.append(&shard("s"), "new".into()).await.unwrap();

@@ -75,7 +75,7 @@ async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
     let ((cluster, _), mut polling) = (start(&[("busy-poll", "1s")]).await, verbs());
     polling.busy_poll = Duration::from_secs(1);
     let replica = Replica::open(cluster.rw.options(), polling).await.unwrap();
-    let names = ["ship-embedded", "wake-embedded", "headwater-follo", "rdma-verbs"];
+    let names = ["ship-embedded", "ship-rounds", "headwater-follo", "rdma-verbs"];
     let threads = [cluster.rw.pid(), process::id()].map(|pid| threads::named(pid, &names)).concat();
     assert_eq!(threads.len(), 5);
     let head = async |level| replica.head(&shard("s"), level).await.unwrap().entry;

@@ -3,6 +3,7 @@
 mod batches;
 mod links;
 mod overload;
+mod replicas;
 mod series;
 mod shipping;
 
@@ -19,6 +20,7 @@ use crate::report::{self, Table};
 use crate::results::Figure::*;
 use crate::targets::{Target, at_least, at_most};
 use crate::{Result, raw};
+use replicas::{FETCHES, LONE_WRITES, MANY, MANY_WRITERS};
 
 /// Measures overload, log shipping, batches, scaling and network traffic on local clusters, and prints Markdown tables.
 #[derive(clap::Args)]
@@ -28,7 +30,7 @@ pub(crate) struct Args {
     #[arg(long)]
     quick: bool,
     /// Run only the parts whose name contains WORD: overload, shipping, batches, growth of shards, entries, ros,
-    /// clients or data, links
+    /// clients or data, links, replicas
     #[arg(long, value_name = "WORD", default_value = "")]
     only: String,
     /// File for the raw results, one JSON object per line; it is overwritten
@@ -37,6 +39,9 @@ pub(crate) struct Args {
     /// Directory to write SVG plots to
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
+    /// Directory with the nodes of another build; the part "replicas" compares its latency with two ROs
+    #[arg(long, value_name = "DIR", value_parser = crate::servers::programs_dir)]
+    baseline: Option<PathBuf>,
 }
 
 const TABLES: &[Table] = &[
@@ -47,15 +52,21 @@ const TABLES: &[Table] = &[
     Table("Scaling", "shards|entries|ros|clients|data", &[series::COLUMNS]),
     Table("Network traffic, by writers", "links, writes", &[links::COLUMNS]),
     Table("Network traffic, by readers", "links, reads", &[links::COLUMNS]),
+    Table("What replicas on tcp cost the RW", "(replicas|two voters),.*", &[replicas::COLUMNS]),
 ];
 const TARGETS: &[Target] = &[
     at_least(0.9, "goodput at 300 % / peak").on("overload step", "5: 300 %", overload::GOODPUT),
     at_most(2.0, "recovery of p99 after the load drops, s").on("overload", "", Field("/degraded_s")),
     at_least(0.7, "log shipping / iperf3").on("shipping", "", Per("/shipped", "/iperf3")),
     at_least(20.0, "entries/s: batched / single").on("batches", "", Per("/batched", "/single")),
+    at_most(2.0, "wake-ups per lone write: 16 ROs / one").on(LONE_WRITES, MANY, replicas::WAKE_UPS),
+    at_most(2.5, "RW CPU per lone write: 16 ROs / one").on(LONE_WRITES, MANY, replicas::CPU),
+    at_most(1.4, "RW CPU per write of 64 clients: 16 ROs / one").on(MANY_WRITERS, MANY, replicas::CPU),
+    at_most(0.5, "RW CPU: unshared fetch / own read").on(FETCHES, MANY, replicas::FETCH_CPU),
+    at_most(1.05, "p50 with two ROs / baseline").on("two voters.*", "this build", replicas::LATENCY),
 ];
 
-pub(crate) fn main(Args { quick, only, raw, plots }: &Args) -> Result {
+pub(crate) fn main(Args { quick, only, raw, plots, baseline }: &Args) -> Result {
     report::create_plot_dir(plots.as_deref())?;
     let results = Run::new(raw, raw::growth)?.execute(None, async |run| {
         if "overload".contains(only) {
@@ -68,6 +79,9 @@ pub(crate) fn main(Args { quick, only, raw, plots }: &Args) -> Result {
             batches::measure(run, *quick).await?;
         }
         series::measure(run, *quick, only).await?;
+        if "replicas".contains(only) {
+            replicas::measure(run, *quick, baseline.clone()).await?;
+        }
         if "links".contains(only) { links::measure(run, *quick).await } else { Ok(()) }
     })?;
     if let Some(dir) = plots {
