@@ -17,9 +17,7 @@ use parking_lot::{Condvar, Mutex};
 /// Up to this many replicas that no commit waits for are not paced.
 const UNPACED_MAX: usize = 2;
 /// The mean time between rounds is at least this for each paced replica, which bounds the rate of their shipments.
-static PAUSE_PER_REPLICA: std::sync::LazyLock<Duration> = std::sync::LazyLock::new(|| {
-    Duration::from_micros(std::env::var("PAUSE").map_or(1000, |v| v.parse().unwrap_or(1000)))
-});
+const PAUSE_PER_REPLICA: Duration = Duration::from_millis(1);
 
 /// One replica in the schedule.
 #[derive(Clone)]
