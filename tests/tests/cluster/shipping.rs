@@ -72,7 +72,8 @@ async fn s5_a_shipment_that_is_overwritten_during_its_send_is_resent() {
     let cluster = start("tcp", RING_BYTES / 4, &[]).await;
     let shipper = named(cluster.rw.pid(), &["ship-awaited"]);
     let Some(stalled) = Trace::attach(&shipper, "inject=sendmsg:delay_enter=600s").await else { return };
-    cluster.rw.unrecorded_client().await.append(&ShardName::new("first").unwrap(), "x".into()).await.unwrap();
+    let rw = cluster.rw.connect().await;
+    rw.compare_and_set(&ShardName::new("first").unwrap(), None, "x".into(), PATIENCE).await.unwrap();
     let is_held = async || stalled.output().contains("sendmsg(").then_some(());
     eventually("the shipment is held", is_held).await;
     write_two_ring_buffers(&cluster, RING_BYTES / 4).await;
