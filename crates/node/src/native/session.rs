@@ -10,6 +10,7 @@ mod input;
 mod lane;
 mod output;
 mod requests;
+mod stop_signal;
 mod write_queue;
 
 use std::collections::HashMap;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{AbortHandle, FutureExt};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::stream::StreamExt;
 use headwater_protocol::frame::VERSIONS;
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_security::Stream;
@@ -37,6 +38,7 @@ use input::Input;
 pub(crate) use lane::Lane;
 use output::Output;
 use requests::{Pending, Started};
+use stop_signal::StopSignal;
 use write_queue::WriteQueue;
 
 /// The limit on one connection's requests in flight, excluding watches. Further requests stay in the socket.
@@ -170,16 +172,12 @@ impl<S: Service> Session<S> {
         let (mut quiet_at, mut close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
         let mut was_busy = false;
         let account = self.gate.account().clone();
-        // `FuturesUnordered` polls a signal only after a wake-up, instead of in every iteration.
-        let mut stopped = FuturesUnordered::from_iter([
-            stop.stopped().left_future(),
-            account.closed().map(drop).right_future(),
-        ]);
+        let mut stopped = StopSignal::new(&stop, &account);
 
         loop {
             let taken = self.take().await;
             // `settle` must not block on a WAL flush while a response is waiting to be sent.
-            let unsent = !self.output.is_empty() || needs_flush;
+            let mut unsent = !self.output.is_empty() || needs_flush;
             // Only the data lane executes writes. The others run on the listener thread, which must not flush (C2).
             if self.lane == Lane::Data {
                 self.service.settle(self.pending.len() + self.writes.len() <= 1 && !unsent);
@@ -191,6 +189,29 @@ impl<S: Service> Session<S> {
             let holds_memory = self.input.is_large() || self.output.is_large() || self.in_flight() > 1;
             if has_more || holds_memory {
                 pace().await;
+            } else if self.awaits_only_its_client() {
+                // Most clients wait for each response. Sending it and reading the next request then needs no timer,
+                // and no further iteration.
+                let mut has_written = false;
+                while unsent && let Some(written) = self.output.write_some(&mut writer).now_or_never() {
+                    needs_flush = wrote(written?, &mut meter) && buffers;
+                    (unsent, has_written) = (!self.output.is_empty() || needs_flush, true);
+                }
+                if !unsent && !has_backlog(&meter) {
+                    tokio::select! {
+                        biased;
+                        () = &mut stopped => {}
+                        read = self.input.read_some(&mut reader) => {
+                            if read? == 0 {
+                                return Ok(());
+                            }
+                            stall_at = self.input.arrival() + stall_max;
+                            continue;
+                        }
+                    }
+                } else if has_written {
+                    stall_at = Instant::now() + stall_max;
+                }
             }
             // The grace period restarts while requests are in flight, and once more after the last one has ended, so
             // that its response can still be sent.
@@ -205,21 +226,17 @@ impl<S: Service> Session<S> {
             // Do not shed a session while it prepares a request: the node causes that delay, not the client.
             let is_sheddable = (holds_memory || !self.watches.is_empty()) && self.preparing.is_empty();
             let is_served = self.is_idle() && !unsent;
-            let has_backlog = meter.as_ref().is_some_and(|meter| meter.has_backlog());
+            let has_backlog = has_backlog(&meter);
             tokio::select! {
                 biased;
                 // First, because the other branches may always be ready.
-                () = unless_expired(stopped.next(), self.lane.expiry(arrival)), if !self.stopping => {
+                () = unless_expired(&mut stopped, self.lane.expiry(arrival)), if !self.stopping => {
                     self.stop();
                     (quiet_at, close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
                     (stall_max, stall_at) = (SHUTDOWN_GRACE, stall_at.min(close_at));
                 }
                 written = self.output.write_some(&mut writer), if unsent => {
-                    let written = written?;
-                    needs_flush = written > 0 && buffers;
-                    if let Some(meter) = &mut meter {
-                        meter.wrote(written);
-                    }
+                    needs_flush = wrote(written?, &mut meter) && buffers;
                     let now = Instant::now();
                     (quiet_at, stall_at) = (now + QUIET, now + stall_max);
                     continue;
@@ -271,6 +288,11 @@ impl<S: Service> Session<S> {
         self.in_flight() == 0 && self.preparing.is_empty()
     }
 
+    /// Whether every request that has arrived has its response queued, and the session has no time limit.
+    fn awaits_only_its_client(&self) -> bool {
+        self.is_idle() && self.output.has_room() && self.lane == Lane::Data && !self.stopping
+    }
+
     fn is_saturated(&self) -> bool {
         self.in_flight() - self.watches.len() >= IN_FLIGHT_MAX
     }
@@ -278,6 +300,20 @@ impl<S: Service> Session<S> {
     fn takes_requests(&self) -> bool {
         self.output.has_room() && self.preparing.is_empty() && (self.is_shedding || !self.is_saturated())
     }
+}
+
+/// Meters a write. Returns false if it was a flush, which writes no new bytes.
+#[inline]
+fn wrote(bytes: usize, meter: &mut Option<&mut SocketMeter>) -> bool {
+    if let Some(meter) = meter {
+        meter.wrote(bytes);
+    }
+    bytes > 0
+}
+
+#[inline]
+fn has_backlog(meter: &Option<&mut SocketMeter>) -> bool {
+    meter.as_ref().is_some_and(|meter| meter.has_backlog())
 }
 
 /// Like `sleep_until`, but it costs nothing unless it is polled.

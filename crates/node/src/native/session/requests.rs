@@ -90,44 +90,46 @@ impl<S: Service> Session<S> {
         }
         let at = self.input.arrival();
         while self.takes_requests() {
-            let node = (&self.service, &*self.limits, &self.gate);
-            if let Some(bytes) = self.deferred.push(self.input.frames(), self.room_for_reads(), at, node) {
-                self.input.consume(bytes);
-                if !self.input.is_empty() && slice_is_over() {
-                    return Ok(true);
-                }
-                continue;
-            }
-            match self
-                .input
-                .next(self.limits.frame_bytes_max)
-                .map_err(|malformed| malformed_frame(&malformed))?
-            {
-                Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, self.gate.user()) => {
-                    self.input.put_back(frame);
-                    break;
-                }
-                Next::Frame(frame) => {
-                    self.start(frame, Arrival::at(at)).await?;
-                    if self.room_for_reads() > 0 && self.preparing.is_empty() {
-                        let (_, bytes) = head_run::serve(
-                            self.input.frames(),
-                            Arrival::at(at),
-                            &self.gate,
-                            &self.service,
-                            &mut self.output,
-                        );
-                        self.input.consume(bytes);
+            if !self.take_reads(at) {
+                match self
+                    .input
+                    .next(self.limits.frame_bytes_max)
+                    .map_err(|malformed| malformed_frame(&malformed))?
+                {
+                    Next::Frame(frame) if !self.stopping && !self.lane.admits(&frame, self.gate.user()) => {
+                        self.input.put_back(frame);
+                        break;
                     }
+                    Next::Frame(frame) => self.start(frame, Arrival::at(at)).await?,
+                    Next::Rejected(id, error) => self.reject(id, error),
+                    Next::Incomplete => break,
                 }
-                Next::Rejected(id, error) => self.reject(id, error),
-                Next::Incomplete => break,
+            }
+            // `Input::next` frees a large buffer, so it must see that one empty.
+            if self.input.is_empty() && !self.input.is_large() {
+                break;
             }
             if !self.input.is_empty() && slice_is_over() {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Takes the reads at the start of the input that need no decoding: they wait for a fetch together, or are served
+    /// as a run of heads. Returns whether there were any.
+    #[inline]
+    fn take_reads(&mut self, at: Instant) -> bool {
+        let (frames, room) = (self.input.frames(), self.room_for_reads());
+        if room == 0 {
+            return false;
+        }
+        let deferred = self.deferred.push(frames, room, at, (&self.service, &*self.limits, &self.gate));
+        let bytes = deferred.unwrap_or_else(|| {
+            head_run::serve(frames, Arrival::at(at), &self.gate, &self.service, &mut self.output).1
+        });
+        self.input.consume(bytes);
+        bytes > 0
     }
 
     /// How many more reads the session admits.
