@@ -27,7 +27,7 @@ use crate::memory::Memory;
 use crate::native::held_port::HeldPort;
 use crate::native::session::Limits;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
-use crate::threads::{SMALL_STACK_BYTES, STACK_BYTES, session_threads, start_runtime};
+use crate::threads::{SMALL_STACK_BYTES, session_threads, start_runtime, start_sessions};
 use crate::{ConnectionPermits, Current, Endpoints, Service, Stop, Timer, terminated};
 
 /// How long all runtimes together may take to end.
@@ -89,8 +89,7 @@ impl Host {
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
         let threads = settings.session_threads.map_or_else(session_threads, NonZero::get);
-        let runtime = start_runtime("sessions", threads, STACK_BYTES)
-            .map_err(failed("cannot start the session threads"))?;
+        let runtime = start_sessions(threads).map_err(failed("cannot start the session threads"))?;
         let control = start_runtime("control", 1, SMALL_STACK_BYTES)
             .map_err(failed("cannot start the control thread"))?;
         let listener = start_runtime("listener", 1, SMALL_STACK_BYTES)
