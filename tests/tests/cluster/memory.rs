@@ -2,6 +2,7 @@
 
 mod clients;
 mod eviction;
+mod heap;
 mod http_api;
 mod quota;
 mod recovery;

@@ -8,7 +8,17 @@ use super::Limits;
 
 static CONSTRAINED: AtomicBool = AtomicBool::new(false);
 
-/// Adapts the allocator to `limits`. Call it before the process starts its second thread.
+/// A buffer of this size or more is mapped separately, so a request's buffers stay in the heap.
+#[cfg(target_env = "gnu")]
+const MAPPED_BYTES_MIN: usize = 4 << 20;
+/// The most free memory that a thread's heap keeps at its end, where [`trim`] cannot return it.
+#[cfg(target_env = "gnu")]
+const FREE_END_BYTES_MAX: usize = 4 << 20;
+
+/// Adapts the allocator to a node, and to `limits`. Call it before the process starts its second thread.
+///
+/// By default, glibc raises its thresholds whenever a large buffer is freed, until each thread's heap keeps up to
+/// 64 MiB of free memory. Fixed thresholds prevent that.
 ///
 /// An rlimit counts address space, which a heap keeps when its memory is freed. With one heap for all threads, and
 /// large buffers outside of it, freed space is available to every later allocation.
@@ -21,6 +31,8 @@ pub fn configure_allocator(limits: &Limits) {
             // node calls this before it starts a thread. For a later call, the argument in `set_heap_step` applies.
             unsafe { libc::mallopt(parameter, value) };
         }
+    } else {
+        set_heap_step(None);
     }
 }
 
@@ -41,14 +53,13 @@ pub(super) fn trim() {
 
 /// Sets how far a heap grows beyond an allocation that does not fit; `None` restores the default.
 ///
-/// glibc then stops adapting its other thresholds, so this also fixes those at values that keep a request's buffers
-/// in the heap.
+/// glibc then stops adapting its other thresholds, so this also sets those.
 pub(super) fn set_heap_step(bytes: Option<usize>) {
     #[cfg(target_env = "gnu")]
     for (parameter, value) in [
         (libc::M_TOP_PAD, bytes.unwrap_or(128 << 10)),
-        (libc::M_MMAP_THRESHOLD, 4 << 20),
-        (libc::M_TRIM_THRESHOLD, 8 << 20),
+        (libc::M_MMAP_THRESHOLD, MAPPED_BYTES_MIN),
+        (libc::M_TRIM_THRESHOLD, FREE_END_BYTES_MAX),
     ] {
         // SAFETY: `mallopt` takes no pointers, and the values fit a `c_int`. It locks only the main arena, so a thread
         // in another arena may see the old or the new value. Both are valid: each parameter is one word that decides
