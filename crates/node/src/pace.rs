@@ -35,7 +35,7 @@ const UNMANAGED: Slice = Slice { is_managed: false, start: None, has_yielded: fa
 thread_local! {
     static RUNNING: Cell<Slice> = const { Cell::new(UNMANAGED) };
     /// Admits one suspended task each time the thread checks its sockets. However many there are, a new request
-    /// therefore waits for at most two slices.
+    /// therefore waits for at most two slices, and one more for each batch of ready sockets ahead of it.
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
@@ -137,6 +137,8 @@ impl<F> Sliced<F> {
 impl<F: Future> Future for Sliced<F> {
     type Output = F::Output;
 
+    // `scripts/instructions` counts a request by this function's name.
+    #[inline(never)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         if let Some(turn) = &mut self.turn {
             ready!(turn.poll_unpin(cx));

@@ -11,6 +11,8 @@
 //! scripts/instructions --renew    # rewrites the baseline
 //! ```
 
+mod lone_head;
+
 use std::hint::black_box;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -38,6 +40,8 @@ const ALL: usize = BEFORE + COUNTED;
 const SHARDS: usize = 100;
 const ENTRIES: u64 = 128;
 const DATA_BYTES: usize = 256;
+
+const NO_VALGRIND: &str = "cannot run valgrind; install it with scripts/install-deps --valgrind";
 
 /// What an operation may cost more than the table says.
 const TOLERANCE: f64 = 0.1;
@@ -182,29 +186,33 @@ fn counted(operation: &mut dyn FnMut()) {
     (0..COUNTED).for_each(|_| operation());
 }
 
-/// Instructions of one operation: this program runs again under valgrind, for it alone.
-fn count(name: &str) -> u64 {
-    let program = env::current_exe().expect("cannot find this program's path");
-    let output = Command::new("valgrind")
-        .args([
-            "--tool=callgrind",
-            "--callgrind-out-file=/dev/null",
-            "--toggle-collect=instructions::counted",
-        ])
-        .arg(program)
-        .arg(name)
+/// A valgrind command that counts within `function`. The program and its arguments are still to be added.
+fn callgrind(function: &str) -> Command {
+    let mut command = Command::new("valgrind");
+    command
+        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .arg(format!("--toggle-collect={function}"))
         // The C library copies and compares by what the processor can do: here by what they all can.
         .env(
             "GLIBC_TUNABLES",
             "glibc.cpu.hwcaps=-AVX512F,-AVX512VL,-AVX2,-AVX_Fast_Unaligned_Load,-ERMS,-FSRM",
-        )
-        .output()
-        .expect("cannot run valgrind; install it with scripts/install-deps --valgrind");
+        );
+    command
+}
+
+/// The number of instructions in valgrind's output, if it has counted any.
+fn collected(output: &str) -> Option<u64> {
+    let count = output.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse().ok());
+    count.filter(|count| *count > 0)
+}
+
+/// Instructions of one operation: this program runs again under valgrind, for it alone.
+fn count(name: &str) -> u64 {
+    let program = env::current_exe().expect("cannot find this program's path");
+    let output = callgrind("instructions::counted").arg(program).arg(name).output().expect(NO_VALGRIND);
     let said = String::from_utf8_lossy(&output.stderr);
-    let collected =
-        said.lines().find_map(|line| line.split_once("Collected : ")?.1.trim().parse::<u64>().ok());
-    match collected {
-        Some(count) if output.status.success() && count > 0 => count / COUNTED as u64,
+    match collected(&said) {
+        Some(count) if output.status.success() => count / COUNTED as u64,
         _ => panic!("valgrind did not count {name:?}:\n{said}"),
     }
 }
@@ -243,8 +251,9 @@ fn main() -> ExitCode {
         number.replace(',', "").parse::<u64>().ok()
     };
     let (mut renewed, mut dearer) = (String::new(), false);
-    for (name, _) in OPERATIONS {
-        let (count, known) = (count(name), known(name));
+    let operations = OPERATIONS.into_iter().map(|(name, _)| (name, count(name)));
+    for (name, count) in operations.chain([(lone_head::NAME, lone_head::count())]) {
+        let known = known(name);
         let change = known.map_or(f64::INFINITY, |known| count as f64 / known as f64 - 1.0);
         let known = known.map_or("unknown".into(), |known| known.to_string());
         println!("{name:42} {count:7}  {known:>7}  {:+.1} %", change * 100.0);
