@@ -5,6 +5,7 @@ mod data;
 mod elections;
 mod fabric;
 mod failover;
+mod many_clients;
 mod network;
 mod overload;
 mod restarts;
@@ -68,6 +69,8 @@ enum Part {
     Elections,
     /// The pause of a switchover with a million shards and with none; runs only on request
     Switchover,
+    /// The cost of 1,000 clients with TLS and users, at their start and in a switchover; runs only on request
+    ManyClients,
     /// Saturated CPU and disk, packet loss and a flapping RO, which must cause no election; runs only on request
     CpuLoad,
     /// A switch from tcp to verbs, and a failover while RoCE packets are dropped, on soft-RoCE; runs only on request
@@ -100,6 +103,23 @@ const COLUMNS: &[Column] = &[
     Range("SQL pool, s", Field("/sql_s")),
     Range("SQL pool with forwarding, s", Field("/forwarded_sql_s")),
 ];
+const START_COLUMNS: &[Column] = &[
+    Median("handshakes", Field("/start/handshakes")),
+    Range("CPU of the nodes, s", Field("/start/cpu_s")),
+    Range("of their listener threads, s", Field("/start/listeners_s")),
+];
+const SWITCHOVER_COLUMNS: &[Column] = &[
+    Median("handshakes", Field("/switchover/handshakes")),
+    Median("connections afterwards", Field("/connections")),
+    Range("CPU of the nodes, s", Field("/switchover/cpu_s")),
+    Range("of their listener threads, s", Field("/switchover/listeners_s")),
+    Range("of the busiest, s", Field("/switchover/busiest_listener_s")),
+    Range("the command, s", Field("/command_s")),
+    Range("longest control request, ms", Field("/control/longest_ms")),
+    Range("longest /livez, ms", Field("/health/longest_ms")),
+    Range("longest call, s", Field("/longest_call_s")),
+    Max("most failed calls", Computed(failed_calls)),
+];
 const TABLES: &[Table] = &[
     Table("Writes", "writes", &[COLUMNS]),
     Table("Memory after the writes", "memory", &[COLUMNS]),
@@ -108,6 +128,8 @@ const TABLES: &[Table] = &[
     Table("Faults", "fault", &[COLUMNS]),
     Table("The RW's host is lost", HOST_LOSSES, &[COLUMNS]),
     Table("Switchovers with one node down", "switchover", &[COLUMNS]),
+    Table("1,000 clients connect and read", many_clients::SCENARIO, &[START_COLUMNS]),
+    Table("A switchover with 1,000 clients", many_clients::SCENARIO, &[SWITCHOVER_COLUMNS]),
     Table("An overloaded host", "overload", &[COLUMNS]),
     Table("From the new RW's first write until a client resumes", "clients", &[COLUMNS]),
     Table("On soft-RoCE", "switch|failover to tcp", &[COLUMNS]),
@@ -136,6 +158,7 @@ const TARGETS: &[Target] = &[
         switchover::FULL,
         Ratio("/outage_s", switchover::EMPTY),
     ),
+    at_most(0.0, "failed calls").on(many_clients::SCENARIO, "", Computed(failed_calls)).in_every_round(),
     at_most(0.0, "elections").on("overload", "", Field("/elections")),
     at_most(1.0, "Rust resumes, s").on("clients", "", Field("/rust_s")).in_every_round(),
     at_most(1.0, "Python resumes, s").on("clients", "", Field("/python_s")).in_every_round(),
@@ -169,7 +192,7 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, seconds, raw, 
     if python.is_some() && !has_clients {
         return Err("--python needs --only clients or --only elections".into());
     }
-    let needs_network = matches!(only, Some(Part::Elections | Part::CpuLoad));
+    let needs_network = matches!(only, Some(Part::Elections | Part::ManyClients | Part::CpuLoad));
     let network = needs_network.then(|| PrivateNetwork::enter(*guest)).transpose()?;
     let network = || network.as_ref().expect("this part has a private network");
     if python.is_none() && has_clients {
@@ -187,6 +210,7 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, seconds, raw, 
                 elections::measure(run, network(), python.as_deref(), rounds.get()).await
             }
             Some(Part::Switchover) => switchover::measure(run, rounds.get()).await,
+            Some(Part::ManyClients) => many_clients::measure(run, network(), rounds.get()).await,
             Some(Part::CpuLoad) => overload::measure(run, network(), *seconds).await,
             Some(Part::Fabric) if *guest => fabric::measure(run, rounds.get()).await,
             Some(Part::Fabric) => {

@@ -44,6 +44,15 @@ impl PrivateNetwork {
         Ok(count.ok_or("no rule counts packets")?.parse()?)
     }
 
+    /// The number of TCP connections that have been accepted in this network.
+    pub(super) fn accepted_connections(&self) -> Result<u64> {
+        let counters = fs::read_to_string("/proc/net/snmp")?;
+        let mut rows = counters.lines().filter_map(|line| Some(line.strip_prefix("Tcp: ")?.split(' ')));
+        let mut columns = rows.next().into_iter().flatten().zip(rows.next().into_iter().flatten());
+        let (_, count) = columns.find(|(name, _)| *name == "PassiveOpens").ok_or("no TCP counters")?;
+        Ok(count.parse()?)
+    }
+
     /// Moves the RW of a cluster that is not launched yet to a host of its own.
     pub(super) fn separate_rw(&self, mut cluster: Headwater) -> Result<(RwHost, Headwater)> {
         let mut command = Command::new("unshare");
