@@ -7,12 +7,12 @@ use headwater_protocol::frame::{
     FLAGS_AT, LOGIN, LOGIN_BYTES_MAX, OPENING_BYTES, TLS_ONLY, VERSIONS, Versions, opening, read_opening,
 };
 use headwater_protocol::text::{Message, Name};
-use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use rustls::ClientConnection;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, TlsStream};
 
+use crate::scram::{Exchange, KeyCache};
 use crate::stream::Blocking;
 use crate::tls_error::explain;
 use crate::{Identity, Stream, Wire};
@@ -77,8 +77,8 @@ async fn exchange(
             "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
         ),
         (_, None) => Ok(version),
-        (wants, Some((name, secret))) if wants & LOGIN != 0 => {
-            log_in(stream, name, &secret).await?;
+        (wants, Some((name, secret, keys))) if wants & LOGIN != 0 => {
+            log_in(stream, name, &secret, keys).await?;
             Ok(version)
         }
         // An impostor would also skip authentication.
@@ -163,8 +163,9 @@ async fn log_in(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     name: &str,
     secret: &str,
+    keys: &KeyCache,
 ) -> Result<(), HandshakeError> {
-    let refused = |_| {
+    let refused = || {
         HandshakeError::NotAdmitted(match name {
             crate::NODE => {
                 "authentication failed: wrong cluster secret. Use the nodes' secret_file; a client \
@@ -174,15 +175,16 @@ async fn log_in(
             _ => format!("authentication failed for user {}. Check the name and the secret", Name(name)),
         })
     };
-    let mut scram = ScramSha256::new(secret.as_bytes(), ChannelBinding::unsupported());
-    let first = [name.as_bytes(), &[0], scram.message()].concat();
+    let scram = Exchange::start();
+    let first = [name.as_bytes(), &[0], scram.message().as_bytes()].concat();
     send(stream, &first).await?;
-    scram.update(&receive(stream).await.map_err(interrupted)?).map_err(refused)?;
-    send(stream, scram.message()).await?;
+    let challenge = receive(stream).await.map_err(interrupted)?;
+    let proof = scram.prove(&challenge, secret, keys).map_err(|_| refused())?;
+    send(stream, proof.message.as_bytes()).await?;
     match receive(stream).await {
-        Ok(signature) => scram.finish(&signature).map_err(refused),
+        Ok(signature) => proof.verify(&signature).map_err(|_| refused()),
         // A node rejects credentials by closing the connection here, and nowhere else.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(refused(error)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(refused()),
         Err(error) => Err(interrupted(error)),
     }
 }
@@ -242,7 +244,8 @@ mod tests {
                 receive(&mut stream).await.unwrap();
             }
         };
-        tokio::join!(log_in(&mut client, "user", "secret"), node).0.unwrap_err()
+        let keys = KeyCache::default();
+        tokio::join!(log_in(&mut client, "user", "secret", &keys), node).0.unwrap_err()
     }
 
     #[tokio::test]

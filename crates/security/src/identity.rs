@@ -8,6 +8,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::SecurityError;
 use crate::file::read_certificates;
+use crate::scram::KeyCache;
 use crate::secret::{cluster_secrets, user_secrets};
 use crate::tls_error::explain;
 use crate::watched::Watched;
@@ -28,6 +29,8 @@ pub struct Identity {
 struct User {
     name: String,
     secret: Secret,
+    /// Clones share it, so that all connections of a client derive a key once.
+    keys: Arc<KeyCache>,
 }
 
 #[derive(Clone)]
@@ -40,7 +43,8 @@ enum Secret {
 impl Identity {
     /// Authenticates as `name`. Authentication is mutual: the client refuses a node that cannot verify the secret.
     pub fn user(mut self, name: &str, secret: &str) -> Identity {
-        self.user = Some(User { name: name.into(), secret: Secret::Given(secret.into()) });
+        self.user =
+            Some(User { name: name.into(), secret: Secret::Given(secret.into()), keys: Arc::default() });
         self
     }
 
@@ -62,7 +66,8 @@ impl Identity {
     ) -> Result<Identity, SecurityError> {
         let file = path.to_owned();
         let secret = Watched::open(vec![path.into()], move || Ok(read(&file)?.swap_remove(0)))?;
-        self.user = Some(User { name: name.into(), secret: Secret::File(Arc::new(secret)) });
+        self.user =
+            Some(User { name: name.into(), secret: Secret::File(Arc::new(secret)), keys: Arc::default() });
         Ok(self)
     }
 
@@ -86,8 +91,11 @@ impl Identity {
     #[doc(hidden)]
     pub fn unshared(&self) -> Identity {
         let mut copy = self.clone();
-        if let Some(User { secret: Secret::File(file), .. }) = &mut copy.user {
-            *file = Arc::new(file.unshared());
+        if let Some(user) = &mut copy.user {
+            user.keys = Arc::default();
+            if let Secret::File(file) = &mut user.secret {
+                *file = Arc::new(file.unshared());
+            }
         }
         if let Some(tls) = &mut copy.tls {
             Arc::make_mut(tls).resumption = Default::default();
@@ -100,14 +108,14 @@ impl Identity {
         self.tls.is_some()
     }
 
-    /// The user name and the current secret.
-    pub(crate) fn credentials(&self) -> Option<(&str, String)> {
-        let User { name, secret } = self.user.as_ref()?;
+    /// The user name, the current secret and the keys derived so far.
+    pub(crate) fn credentials(&self) -> Option<(&str, String, &KeyCache)> {
+        let User { name, secret, keys } = self.user.as_ref()?;
         let secret = match secret {
             Secret::Given(secret) => secret.to_string(),
             Secret::File(file) => (*file.get()).clone(),
         };
-        Some((name, secret))
+        Some((name, secret, keys))
     }
 
     /// The TLS configuration and the name to verify; none for plaintext.

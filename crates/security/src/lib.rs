@@ -19,6 +19,7 @@ mod file;
 mod compat;
 mod greeting;
 mod identity;
+mod scram;
 mod secret;
 mod stream;
 mod tls_error;

@@ -10,12 +10,12 @@ use base64::engine::general_purpose::STANDARD;
 use pgwire::api::auth::sasl::scram::{SCRAM_ITERATIONS, ScramSecret, gen_salted_password, random_nonce};
 use serde::{Deserialize, Serialize};
 
+use crate::scram::ITERATIONS_MAX;
+
 const SCHEME: &str = "SCRAM-SHA-256$";
 const KEY_BYTES: usize = 32;
 /// The random bytes in a salt, before base64 encoding.
 const SALT_BYTES: usize = 18;
-/// Bounds the CPU time of one authentication.
-const ITERATIONS_MAX: usize = 100_000;
 
 /// Checks a secret without storing it. Its text is PostgreSQL's: `SCRAM-SHA-256$iterations:salt$stored key:server key`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,8 +81,10 @@ impl TryFrom<String> for Verifier {
             let ((iterations, salt), (stored, server)) = (head.split_once(':')?, keys.split_once(':')?);
             let bytes = |text: &str| STANDARD.decode(text).ok();
             let key = |text| bytes(text).filter(|key| key.len() == KEY_BYTES);
-            let iterations =
-                iterations.parse().ok().filter(|iterations| (1..=ITERATIONS_MAX).contains(iterations))?;
+            let iterations = iterations
+                .parse()
+                .ok()
+                .filter(|iterations| (1..=ITERATIONS_MAX as usize).contains(iterations))?;
             Some(Verifier {
                 iterations,
                 salt: bytes(salt)?,

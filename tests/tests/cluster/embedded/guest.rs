@@ -87,10 +87,7 @@ fn it_needs_no_etcd_s3_sql_or_http_library() {
     let tree = String::from_utf8_lossy(&output.stdout);
     assert!(tree.contains("headwater-replica"), "{output:?}");
     let unwanted = "etcd tonic s3 aws-sdk object_store sql pgwire postgres http hyper axum reqwest ureq";
-    // Every client takes its SCRAM implementation from `postgres-protocol`.
-    for package in
-        tree.lines().filter_map(|line| line.split(' ').next()).filter(|p| *p != "postgres-protocol")
-    {
+    for package in tree.lines().filter_map(|line| line.split(' ').next()) {
         assert!(!unwanted.split(' ').any(|name| package.contains(name)), "it depends on {package}");
     }
 }
