@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::ClientError;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Scope};
 use crate::operation::message::Message;
 use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
 use crate::options::{Options, ReadFrom};
@@ -62,9 +62,10 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the seed addresses and discovers the other nodes. At least one seed must be reachable.
+    /// Discovers the cluster from the seed addresses, of which at least one must be reachable. In a healthy cluster, it
+    /// connects to the RW and two ROs, and to further ROs only when its reads need them.
     ///
-    /// If they belong to different clusters, the one with the most responding nodes is pinned, provided that
+    /// If the seeds belong to different clusters, the one with the most responding nodes is pinned, provided that
     /// it is named first or that the other named nodes occupy addresses of its members. Any other
     /// disagreement, including a tie, is a [`ClientError::NotHeadwater`] that lists the ids. Name several
     /// nodes: a stray node goes undetected if all others are silent for 1 s.
@@ -85,7 +86,7 @@ impl Client {
         let expires = client.expiry();
         loop {
             let began = Instant::now();
-            let reports = client.nodes.survey(expires).await;
+            let reports = client.nodes.survey(Scope::Routing, expires).await;
             let is_reached = reports.iter().any(|(_, status)| status.is_ok());
             let mut errors: Vec<_> = reports.into_iter().filter_map(|(_, status)| status.err()).collect();
             // Report a permanent error first, because the caller can fix it.
@@ -112,7 +113,7 @@ impl Client {
                 *node = address;
             }
         }
-        let nodes = Arc::new(Nodes::new(&options.nodes, &options.identity));
+        let nodes = Arc::new(Nodes::new(&options.nodes, &options.identity, options.read_from));
         Client {
             deadline: options.deadline,
             options: Arc::new(options),
@@ -348,7 +349,7 @@ impl Client {
 
     /// Like [`Client::status`], with each node's complete status, including read leases.
     pub async fn reports(&self) -> Vec<(String, Result<NodeReport, ClientError>)> {
-        let reports = self.nodes.survey(self.expiry()).await;
+        let reports = self.nodes.survey(Scope::All, self.expiry()).await;
         reports.into_iter().map(|(node, status)| (node.address.clone(), status)).collect()
     }
 
@@ -378,7 +379,7 @@ impl Client {
 
     /// The addresses to read from, in the order in which to try them.
     pub(crate) fn readers(&self) -> Vec<String> {
-        let readers = self.nodes.readers(self.options.read_from, self.options.forward_to_rw);
+        let readers = self.nodes.readers(self.options.forward_to_rw);
         readers.iter().map(|node| node.address.clone()).collect()
     }
 
@@ -395,7 +396,7 @@ impl Client {
         let mut error = None;
         loop {
             let began = Instant::now();
-            let readers = self.nodes.readers(self.options.read_from, self.options.forward_to_rw);
+            let readers = self.nodes.readers(self.options.forward_to_rw);
             if self.options.read_from == ReadFrom::Rw
                 && self.nodes.route().is_some_and(|route| route.is_forwarded)
             {

@@ -1,12 +1,14 @@
 //! The client's view of the cluster: the known nodes, their roles and which of them respond.
 //!
-//! A *survey* updates it by requesting the status of every known node, and of every node that those mention. A
-//! [`search`] finds a new RW sooner.
+//! A *survey* updates it by requesting the status of the known nodes, and of the nodes that those mention. Its [`plan`]
+//! skips the ROs that the client does not need. A [`search`] finds a new RW sooner.
 
 mod forwarding;
 mod link;
 mod node;
 mod pin;
+mod plan;
+mod readers;
 mod search;
 
 use std::collections::HashSet;
@@ -14,7 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use headwater_protocol::Epoch;
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::status::{NodeReport, Role};
@@ -33,6 +37,9 @@ pub(crate) use forwarding::Route;
 pub(crate) use link::Link;
 use node::Node;
 use pin::{ClusterPin, Responder, mentioned_by};
+pub(crate) use plan::Scope;
+use plan::{NonVoters, Plan, Round};
+use readers::Readers;
 use search::{Search, Sighting};
 
 /// The age of the topology at which a request starts a background survey, to find new and recovered nodes.
@@ -41,12 +48,19 @@ const TOPOLOGY_AGE_MAX: Duration = Duration::from_secs(10);
 /// How long a request waits for all nodes, even if an RW responds sooner: another may have superseded it.
 const SURVEY_WAIT_MIN: Duration = Duration::from_millis(100);
 
+/// How long a survey waits for the one node that it asks first, before it also asks others.
+const LEAD_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// How long a client keeps its connection to a node that the surveys skip.
+const UNUSED_LINK_AGE_MAX: Duration = Duration::from_secs(20);
+
 /// The result of the last survey, and what single nodes have reported since.
 struct Topology {
     /// Every node once, the seeds first.
     nodes: Vec<Arc<Node>>,
     rw: Option<Arc<Node>>,
-    ros: Vec<Arc<Node>>,
+    ros: Readers,
+    non_voters: NonVoters,
     /// The nodes that forward writes; empty unless this client cannot reach the RW.
     forwarders: Vec<Arc<Node>>,
     may_forward: bool,
@@ -75,7 +89,7 @@ impl Topology {
     /// Makes `rw` the RW, whatever the last survey found it to be.
     fn adopt(&mut self, rw: &Arc<Node>, epoch: Epoch) {
         self.forwarders.clear();
-        self.ros.retain(|ro| ro.address != rw.address);
+        self.ros.remove(&rw.address);
         if self.find(&rw.address).is_none() {
             self.nodes.push(rw.clone());
         }
@@ -86,6 +100,7 @@ impl Topology {
 /// The seed nodes and the discovered ones.
 pub(crate) struct Nodes {
     identity: Identity,
+    read_from: ReadFrom,
     seeds: Vec<Arc<Node>>,
     topology: Mutex<Topology>,
     pin: Arc<ClusterPin>,
@@ -104,7 +119,7 @@ type Reports = Vec<(Arc<Node>, Result<NodeReport, ClientError>)>;
 
 impl Nodes {
     /// Starts with the distinct seed addresses, without contacting them.
-    pub(crate) fn new(addresses: &[String], identity: &Identity) -> Nodes {
+    pub(crate) fn new(addresses: &[String], identity: &Identity, read_from: ReadFrom) -> Nodes {
         let pin = Arc::new(ClusterPin::new(addresses));
         let mut seeds: Vec<Arc<Node>> = Vec::new();
         for address in addresses {
@@ -115,7 +130,8 @@ impl Nodes {
         let topology = Topology {
             nodes: seeds.clone(),
             rw: None,
-            ros: Vec::new(),
+            ros: Readers::new(read_from),
+            non_voters: NonVoters::default(),
             forwarders: Vec::new(),
             may_forward: true,
             rw_epoch: Epoch::NONE,
@@ -125,6 +141,7 @@ impl Nodes {
         };
         Nodes {
             identity: identity.clone(),
+            read_from,
             seeds,
             topology: Mutex::new(topology),
             pin,
@@ -157,21 +174,24 @@ impl Nodes {
         self.topology.lock().rw.clone()
     }
 
-    /// The nodes to try for a read: those that `from` selects, round-robin, and then the RW if `or_rw` is set. Nodes
+    /// The nodes to try for a read: those that `read_from` selects, round-robin, and then the RW if `or_rw` is set. Nodes
     /// that failed recently move to the end.
-    pub(crate) fn readers(&self, from: ReadFrom, or_rw: bool) -> Vec<Arc<Node>> {
-        let topology = self.topology.lock();
-        let rw = topology.rw.iter();
-        let mut readers: Vec<_> = match from {
-            ReadFrom::Named => self.seeds.clone(),
-            ReadFrom::Replicas if !topology.ros.is_empty() => topology.ros.clone(),
-            ReadFrom::Rw if !topology.forwarders.is_empty() => topology.forwarders.clone(),
-            ReadFrom::Replicas | ReadFrom::Rw => rw.clone().cloned().collect(),
+    pub(crate) fn readers(&self, or_rw: bool) -> Vec<Arc<Node>> {
+        let mut topology = self.topology.lock();
+        let rotation = || self.rotation.fetch_add(1, Ordering::Relaxed);
+        let rotated = |nodes: &[Arc<Node>]| {
+            let mut rotated = nodes.to_vec();
+            if !nodes.is_empty() {
+                rotated.rotate_left(rotation() % nodes.len());
+            }
+            rotated
         };
-        if !readers.is_empty() {
-            let rotation = self.rotation.fetch_add(1, Ordering::Relaxed) % readers.len();
-            readers.rotate_left(rotation);
-        }
+        let mut readers = match self.read_from {
+            ReadFrom::Named => rotated(&self.seeds),
+            ReadFrom::Replicas if !topology.ros.is_empty() => topology.ros.for_read(rotation()),
+            ReadFrom::Rw if !topology.forwarders.is_empty() => rotated(&topology.forwarders),
+            ReadFrom::Replicas | ReadFrom::Rw => rotated(topology.rw.as_slice()),
+        };
         if or_rw
             && let Some(rw) = topology.rw.as_ref()
             && !readers.iter().any(|node| Arc::ptr_eq(node, rw))
@@ -230,9 +250,13 @@ impl Nodes {
         self.refresh_after(TOPOLOGY_AGE_MAX);
     }
 
-    /// Starts a survey in the background, unless one is running or the last one began less than `age` ago.
+    /// Starts a survey in the background, unless one is running or the last one began less than `age` ago. A
+    /// client whose reads call for more ROs does not wait for that age.
     pub(crate) fn refresh_after(self: &Arc<Self>, age: Duration) {
-        let is_due = self.topology.lock().surveyed_at.elapsed() > age;
+        let is_due = {
+            let topology = self.topology.lock();
+            topology.surveyed_at.elapsed() > age || topology.ros.wants_more()
+        };
         if is_due && let Ok(guard) = self.survey_lock.clone().try_lock_owned() {
             self.spawn_survey(guard);
         }
@@ -242,7 +266,7 @@ impl Nodes {
         let nodes = self.clone();
         tokio::spawn(async move {
             // No overall limit: every step has its own.
-            nodes.run_survey(expiry(Duration::MAX)).await;
+            nodes.run_survey(Scope::Routing, expiry(Duration::MAX)).await;
             drop(guard);
         })
     }
@@ -250,55 +274,97 @@ impl Nodes {
     /// Surveys the known nodes, and those that they mention, until `expires`.
     ///
     /// Boxed, so that it is compiled here, and not again in each crate that awaits it.
-    pub(crate) fn survey(&self, expires: Instant) -> BoxFuture<'_, Reports> {
+    pub(crate) fn survey(&self, scope: Scope, expires: Instant) -> BoxFuture<'_, Reports> {
         Box::pin(async move {
             // A background survey can hold the lock past `expires`, so wait only briefly, then continue without the lock.
             let lock_timeout = STATUS_TIMEOUT.min(expires.saturating_duration_since(Instant::now()) / 2);
             let _guard = timeout(lock_timeout, self.survey_lock.lock()).await;
-            self.run_survey(expires).await
+            self.run_survey(scope, expires).await
         })
     }
 
-    async fn run_survey(&self, expires: Instant) -> Reports {
+    async fn run_survey(&self, scope: Scope, expires: Instant) -> Reports {
         let began = Instant::now();
-        let mut reports = Reports::new();
-        let mut pending = self.seeds.clone();
-        pending.extend(self.topology.lock().nodes.iter().filter(|node| !self.is_seed(node)).cloned());
-        // Every address tried. `reports` keeps only one per node, so checking it would retry an alias forever.
-        let mut visited: HashSet<String> = HashSet::new();
-        while !pending.is_empty() {
-            visited.extend(pending.iter().map(|node| node.address.clone()));
-            let requests = pending.into_iter().map(|node| async {
-                let status = node.report(expires).await;
-                if let Ok(report) = &status {
-                    self.learn(&node, report);
-                }
-                (node, status)
-            });
-            for (node, status) in join_all(requests).await {
-                if !reports.iter().any(|(_, other)| is_same_node(other, &status)) {
-                    reports.push((node, status));
-                }
-            }
-            let mentioned = new_addresses(&reports).into_iter().filter(|address| !visited.contains(address));
-            let topology = self.topology.lock();
-            let node = |address: String| {
-                topology.find(&address).unwrap_or_else(|| Node::new(&address, &self.identity, &self.pin))
+        let mut plan = self.plan(scope, began);
+        // The nodes known at the start, and then the discovered ones that have been asked.
+        let mut nodes = self.seeds.clone();
+        nodes.extend(self.topology.lock().nodes.iter().filter(|node| !self.is_seed(node)).cloned());
+        let mut unasked = Vec::from_iter(nodes.iter().map(|node| node.address.clone()));
+        let (mut reports, mut pending) = (Reports::new(), FuturesUnordered::new());
+        let discovered = loop {
+            let mut discovered = new_addresses(&reports);
+            discovered.retain(|address| nodes.iter().all(|node| node.address != *address));
+            let (round, wait) = match plan.next(&unasked, &discovered, &reports) {
+                Round::Lead(address) => (vec![address], LEAD_WAIT_MAX.min((expires - began) / 4)),
+                Round::Nodes(round) if round.is_empty() && pending.is_empty() => break discovered,
+                // Every request has its own timeouts.
+                Round::Nodes(round) => (round, Duration::MAX),
             };
-            pending = mentioned.map(node).collect();
-        }
+            unasked.retain(|address| !round.contains(address));
+            pending
+                .extend(round.iter().map(|address| self.ask(self.find_among(&mut nodes, address), expires)));
+            let responses = async {
+                while let Some(response) = pending.next().await {
+                    reports.push(response);
+                }
+            };
+            let _ = timeout_at(expiry(wait), responses).await;
+        };
+        let mut reports = one_per_node(reports, &nodes);
+        unasked.retain(|address| !has_responded(&reports, address));
+        let skipped =
+            unasked.iter().chain(&discovered).map(|address| self.find_among(&mut nodes, address)).collect();
         self.keep_one_cluster(&mut reports);
         self.leave_dead_ends(&reports);
-        self.update_topology(&mut reports, began);
+        if let Some(kept) = self.update_topology(&reports, skipped, began) {
+            reports.retain(|(node, _)| kept.iter().any(|other| Arc::ptr_eq(other, node)));
+        }
         reports
     }
 
-    fn update_topology(&self, reports: &mut Reports, began: Instant) {
+    fn plan(&self, scope: Scope, now: Instant) -> Plan {
+        let mut topology = self.topology.lock();
+        let address = |node: &Arc<Node>| node.address.clone();
+        Plan {
+            scope,
+            lead: topology.rw.as_ref().or(self.seeds.first()).map(address),
+            named: self.seeds.iter().filter(|_| self.read_from == ReadFrom::Named).map(address).collect(),
+            non_voters: topology.non_voters.addresses(),
+            choice: topology.ros.choose(now),
+            is_first: topology.ros.is_empty(),
+        }
+    }
+
+    /// The node at `address`, which is added to a survey's `nodes` if it is new to them.
+    fn find_among(&self, nodes: &mut Vec<Arc<Node>>, address: &str) -> Arc<Node> {
+        nodes.iter().find(|node| node.address == address).cloned().unwrap_or_else(|| {
+            let known = self.topology.lock().find(address);
+            let node = known.unwrap_or_else(|| Node::new(address, &self.identity, &self.pin));
+            nodes.push(node.clone());
+            node
+        })
+    }
+
+    async fn ask(&self, node: Arc<Node>, expires: Instant) -> (Arc<Node>, Result<NodeReport, ClientError>) {
+        let status = node.report(expires).await;
+        if let Ok(report) = &status {
+            self.learn(&node, report);
+        }
+        (node, status)
+    }
+
+    /// Returns the nodes that still belong to the cluster, unless none has responded.
+    fn update_topology(
+        &self,
+        reports: &Reports,
+        skipped: Vec<Arc<Node>>,
+        began: Instant,
+    ) -> Option<Vec<Arc<Node>>> {
         if reports.iter().all(|(_, status)| status.is_err()) {
             // No node responded, so the client's own network may be down. Keep the previous topology.
             let mut topology = self.topology.lock();
             topology.surveyed_at = topology.surveyed_at.max(began);
-            return;
+            return None;
         }
         let statuses = || reports.iter().filter_map(|(node, status)| Some((node, status.as_ref().ok()?)));
         let of_role = |role| statuses().filter(move |(_, status)| status.role == role);
@@ -315,9 +381,9 @@ impl Nodes {
         // Prefer attached ROs: a detached one cannot serve strong reads.
         let is_connected = |status: &NodeReport| status.upstream.as_ref().is_some_and(|rw| rw.connected);
         let connected = of_role(Role::Ro).filter(|(_, status)| is_connected(status));
-        let mut ros: Vec<_> = connected.map(|(node, _)| node.clone()).collect();
+        let mut ros: Vec<_> = connected.collect();
         if ros.is_empty() {
-            ros = of_role(Role::Ro).map(|(node, _)| node.clone()).collect();
+            ros = of_role(Role::Ro).collect();
         }
         // A non-voter keeps the member list of its last handshake, so it still names members that were removed since.
         let defers_to_rw =
@@ -327,21 +393,28 @@ impl Nodes {
         let stays = |node: &Arc<Node>, is_up: bool| {
             is_up || mentioned.contains(&node.address[..]) || self.is_seed(node)
         };
-        let nodes: Vec<_> = reports
+        let mut nodes: Vec<_> = reports
             .iter()
             .filter(|(node, status)| stays(node, status.is_ok()))
             .map(|(node, _)| node.clone())
+            .chain(skipped.iter().cloned())
             .collect();
+        nodes.sort_by_key(|node| !self.is_seed(node));
         let was_forwarding = !self.topology.lock().forwarders.is_empty();
         let forwarders = forwarding::forwarders(&Vec::from_iter(statuses()), was_forwarding);
-        reports.retain(|(node, _)| nodes.iter().any(|other| Arc::ptr_eq(other, node)));
 
         let mut topology = self.topology.lock();
         if topology.surveyed_at > began {
             // A later survey has finished first.
-            return;
+            return Some(nodes);
         }
-        (topology.nodes, topology.ros, topology.surveyed_at) = (nodes, ros, began);
+        (topology.nodes, topology.surveyed_at) = (nodes.clone(), began);
+        topology.ros.update(
+            ros.into_iter().map(|(node, status)| (node.clone(), &status.address[..])).collect(),
+            skipped,
+        );
+        topology.ros.retire_unused_links(UNUSED_LINK_AGE_MAX);
+        topology.non_voters.update(&Vec::from_iter(statuses().map(|(_, status)| status)), began);
         topology.latest_epoch = topology.latest_epoch.max(latest_epoch);
         if topology.may_forward {
             topology.forwarders = forwarders;
@@ -353,6 +426,7 @@ impl Nodes {
             None => topology.set_rw(rw, rw_epoch),
         }
         self.search.changed.notify_waiters();
+        Some(nodes)
     }
 
     /// Pins a cluster if none is pinned yet, and replaces the statuses of all others with errors.
@@ -393,13 +467,26 @@ fn is_same_node(one: &Result<NodeReport, ClientError>, other: &Result<NodeReport
     matches!((one, other), (Ok(one), Ok(other)) if key(one) == key(other))
 }
 
-/// The addresses that the reports mention, other than those of the surveyed nodes.
-fn new_addresses(reports: &Reports) -> HashSet<String> {
-    let is_surveyed = |address: &str| {
-        reports.iter().any(|(node, status)| {
-            node.address == address || status.as_ref().is_ok_and(|status| status.address == address)
-        })
-    };
-    let statuses = reports.iter().filter_map(|(_, status)| status.as_ref().ok());
-    statuses.flat_map(mentioned_by).filter(|address| !is_surveyed(address)).map(String::from).collect()
+/// The reports in the order of `nodes`. Of a node with several addresses, only the first remains.
+fn one_per_node(mut reports: Reports, nodes: &[Arc<Node>]) -> Reports {
+    reports.sort_by_cached_key(|(node, _)| nodes.iter().position(|other| Arc::ptr_eq(node, other)));
+    let mut distinct = Reports::new();
+    for (node, status) in reports {
+        if !distinct.iter().any(|(_, other)| is_same_node(other, &status)) {
+            distinct.push((node, status));
+        }
+    }
+    distinct
+}
+
+/// Whether the node that advertises `address` has responded, at whichever address.
+fn has_responded(reports: &Reports, address: &str) -> bool {
+    reports.iter().flat_map(|(_, status)| status).any(|status| status.address == address)
+}
+
+/// The addresses that the reports mention, other than those of the nodes that have responded. The order is random.
+fn new_addresses(reports: &Reports) -> Vec<String> {
+    let mentioned: HashSet<&str> =
+        reports.iter().flat_map(|(_, status)| status).flat_map(mentioned_by).collect();
+    mentioned.into_iter().filter(|address| !has_responded(reports, address)).map(String::from).collect()
 }

@@ -7,7 +7,7 @@ use headwater_security::Identity;
 /// Which nodes reads go to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadFrom {
-    /// The ROs, round-robin; the RW if there is none.
+    /// The ROs, round-robin; the RW if there is none. Each client picks two ROs at random, and more while it is busy.
     #[default]
     Replicas,
     /// The RW. While the client cannot reach it, an RO serves strong reads in its place.

@@ -1,7 +1,7 @@
 //! Mock nodes for tests, with scripted responses.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -148,11 +148,14 @@ pub(crate) enum Reply {
     Hang,
 }
 
-/// A mock node with a fixed status. It passes every other request to `reply`, with the number of earlier ones.
+/// A mock node with a given status. It passes every other request to `reply`, with the number of earlier ones.
 pub(crate) struct Node {
     listener: Listener,
     seen: Arc<Mutex<Vec<Request>>>,
     ignores_status: Arc<AtomicBool>,
+    status: Arc<Mutex<NodeStatus>>,
+    accepted: Arc<AtomicUsize>,
+    closed: Arc<AtomicUsize>,
 }
 
 impl Node {
@@ -163,14 +166,19 @@ impl Node {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let ignores_status = Arc::new(AtomicBool::new(false));
         let (log, reply, ignoring) = (seen.clone(), Arc::new(reply), ignores_status.clone());
+        let status = Arc::new(Mutex::new(status));
+        let (accepted, closed) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
+        let shared = (status.clone(), accepted.clone(), closed.clone());
         let listener = Listener::with_handshake(move |mut peer| {
-            let (log, reply, mut status, ignoring) =
-                (log.clone(), reply.clone(), status.clone(), ignoring.clone());
+            let (log, reply, ignoring) = (log.clone(), reply.clone(), ignoring.clone());
+            let (status, accepted, closed) = shared.clone();
             async move {
-                status.address = peer.stream.local_addr().unwrap().to_string();
+                accepted.fetch_add(1, Ordering::Relaxed);
+                let address = peer.stream.local_addr().unwrap().to_string();
                 while let Some(RequestFrame { id, request, .. }) = peer.next().await {
                     if request == Request::Status {
                         if !ignoring.load(Ordering::Relaxed) {
+                            let status = NodeStatus { address: address.clone(), ..status.lock().clone() };
                             let json = serde_json::to_vec(&status).unwrap();
                             peer.respond(id, &Response::Status(json.into())).await;
                         }
@@ -193,10 +201,25 @@ impl Node {
                         Reply::Hang => {}
                     }
                 }
+                closed.fetch_add(1, Ordering::Relaxed);
             }
         })
         .await;
-        Node { listener, seen, ignores_status }
+        Node { listener, seen, ignores_status, status, accepted, closed }
+    }
+
+    pub(crate) fn set_status(&self, status: NodeStatus) {
+        *self.status.lock() = status;
+    }
+
+    /// The number of connections so far.
+    pub(crate) fn accepted(&self) -> usize {
+        self.accepted.load(Ordering::Relaxed)
+    }
+
+    /// The number of connections that no client has closed.
+    pub(crate) fn open(&self) -> usize {
+        self.accepted() - self.closed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn ignore_status_requests(&self) {

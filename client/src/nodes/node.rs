@@ -31,6 +31,8 @@ pub(crate) struct Node {
     pin: Arc<ClusterPin>,
     connector: Connector,
     failed: Mutex<Option<Failure>>,
+    /// When a survey last asked it.
+    surveyed_at: Mutex<Option<Instant>>,
     /// Held during a probe.
     probing: tokio::sync::Mutex<()>,
 }
@@ -51,6 +53,7 @@ impl Node {
             pin: pin.clone(),
             connector: Connector::new(address, identity),
             failed: Default::default(),
+            surveyed_at: Default::default(),
             probing: Default::default(),
         })
     }
@@ -98,6 +101,7 @@ impl Node {
     /// Success does not clear an earlier failure: a detached RO reports its status, but serves no strong read.
     pub(super) async fn report(&self, expires: Instant) -> Result<NodeReport, ClientError> {
         let began = Instant::now();
+        *self.surveyed_at.lock() = Some(began);
         let result = async {
             let report = self.link(STATUS_TIMEOUT, expires).await?.report(STATUS_TIMEOUT, expires).await?;
             self.pin.reject_foreign(&self.address, report.cluster_id).map(|()| report)
@@ -152,6 +156,13 @@ impl Node {
     /// Makes later requests open a new connection, if the current one is older than `age`.
     pub(super) fn retire_link(&self, age: Duration) {
         self.connector.retire(age);
+    }
+
+    /// Like [`Node::retire_link`], unless a survey has asked the node within `age`.
+    pub(super) fn retire_unused_link(&self, age: Duration) {
+        if self.surveyed_at.lock().is_none_or(|at| at.elapsed() > age) {
+            self.retire_link(age);
+        }
     }
 
     /// The protocol version that the node is known to support, if it has reported a log format.

@@ -38,6 +38,14 @@ pub(super) struct Sighting {
     pub(super) at: Instant,
 }
 
+impl Topology {
+    /// The nodes that can become the RW, and the non-voters that the client reads from anyway.
+    fn worth_probing(&self) -> Vec<Arc<Node>> {
+        let is_idle = |node: &Arc<Node>| self.non_voters.contains(&node.address) && !self.ros.is_active(node);
+        self.nodes.iter().filter(|node| !is_idle(node)).cloned().collect()
+    }
+}
+
 impl Nodes {
     /// Applies one node's status at once. Returns the RW that it follows, if that is a new node.
     pub(super) fn learn(&self, node: &Arc<Node>, report: &NodeReport) -> Option<Arc<Node>> {
@@ -123,7 +131,7 @@ impl Nodes {
             *due = Some(Instant::now() + PROBE_INTERVAL);
             // An RW that is only slow gets no further load.
             let busy = self.rw().filter(|rw| !rw.has_failed());
-            let nodes = self.topology.lock().nodes.clone();
+            let nodes = self.topology.lock().worth_probing();
             for node in nodes.into_iter().filter(|node| busy.as_ref().is_none_or(|rw| !Arc::ptr_eq(rw, node)))
             {
                 tokio::spawn(self.clone().probe(node));

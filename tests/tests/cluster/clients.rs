@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_client::{Client, ClientError, Connection, Identity, Options, Promotion, ReadFrom, Watch};
 use headwater_protocol::{Consistency, Entry, ErrorKind, Lsn, Seqno};
-use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
 use headwater_tests::internal::{ClusterExt, NodeExt, shard};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -39,6 +39,30 @@ async fn started_watch(cluster: &Cluster, read_from: ReadFrom) -> (Client, Watch
 
 fn is_other_cluster(error: &ClientError) -> bool {
     matches!(error, ClientError::NotHeadwater { why, .. } if why.contains("another cluster"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_connects_to_few_ros_and_outlasts_them_and_its_seed() {
+    let mut cluster = Cluster::start(&[], &["tcp"; 5]).await;
+    write(&cluster.rw, 0..1).await;
+    let client = connect(cluster.rw.options()).await;
+    let read = async |consistency| client.head(&shard("s"), consistency).await.unwrap().entry;
+    assert_eq!(read(Consistency::Strong).await, Some(entry(0)));
+    let used = eventually("only two ROs have a client", async || {
+        let mut used = Vec::new();
+        for (index, ro) in cluster.ros.iter().enumerate() {
+            // The status request has a connection too.
+            used.extend((ro.status().await.connections > 1).then_some(index));
+        }
+        (used.len() == 2).then_some(used)
+    });
+    let used = used.await;
+    for ro in &cluster.ros {
+        ro.until("it has the entry", |status| status.entries == 1).await;
+    }
+    cluster.rw.kill();
+    used.into_iter().for_each(|index| cluster.ros[index].kill());
+    assert_eq!(read(Consistency::Eventual).await, Some(entry(0)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,7 +96,11 @@ async fn a_node_without_a_cluster_id_is_checked_again_when_it_has_one() {
             }
         })
         .await;
-        let nodes = Arc::new(Nodes::new(std::slice::from_ref(&joining.address), &Identity::default()));
+        let nodes = Arc::new(Nodes::new(
+            std::slice::from_ref(&joining.address),
+            &Identity::default(),
+            Default::default(),
+        ));
         let read = async || {
             nodes.seeds[0]
                 .perform(&nodes, operation::head(&shard(), Consistency::Eventual), None, expiry(LONG))
@@ -123,7 +127,8 @@ async fn a_node_at_its_connection_limit_is_overloaded_and_has_not_failed() {
         peer.respond(id, &Response::Error(refusal())).await;
     })
     .await;
-    let nodes = Arc::new(Nodes::new(std::slice::from_ref(&full.address), &Identity::default()));
+    let nodes =
+        Arc::new(Nodes::new(std::slice::from_ref(&full.address), &Identity::default(), Default::default()));
     let result = nodes.seeds[0]
         .perform(&nodes, operation::truncate(&shard(), seqno(1), None), None, expiry(LONG))
         .await;

@@ -22,6 +22,16 @@ impl NodeReport {
         };
         !responding.iter().any(contradicts)
     }
+
+    /// Whether the RO at `address` is attached to this RW, and has reported to it recently.
+    #[doc(hidden)]
+    pub fn hears_from(&self, address: &str) -> bool {
+        // An idle RO reports twice per lease.
+        let lease = self.shared_settings().find(|(name, _)| *name == "lease");
+        let lease = lease.and_then(|(_, value)| humantime::parse_duration(value).ok()).unwrap_or_default();
+        let is_recent = |silent_ms| Duration::from_millis(silent_ms) <= lease.max(SILENCE_MIN);
+        self.replicas.iter().any(|ro| ro.address == address && is_recent(ro.silent_ms))
+    }
 }
 
 pub(super) fn follower_of_unreached_rw<'a>(responding: &[&'a NodeReport]) -> Option<&'a NodeReport> {
@@ -40,10 +50,5 @@ pub(super) fn why_not_down(address: &str, responding: &[&NodeReport]) -> Option<
     }
     let rw = responding.iter().filter(|node| node.role == Role::Rw).max_by_key(|rw| rw.epoch)?;
     let is_absent = rw.tolerance.as_ref().is_some_and(|it| it.absent.iter().any(|absent| absent == address));
-    // An idle RO reports twice per lease.
-    let lease = rw.shared_settings().find(|(name, _)| *name == "lease");
-    let lease = lease.and_then(|(_, value)| humantime::parse_duration(value).ok()).unwrap_or_default();
-    let is_recent = |silent_ms| Duration::from_millis(silent_ms) <= lease.max(SILENCE_MIN);
-    let is_attached = rw.replicas.iter().any(|ro| ro.address == address && is_recent(ro.silent_ms));
-    (is_attached && !is_absent).then(|| format!("it is attached to {}", rw.name))
+    (rw.hears_from(address) && !is_absent).then(|| format!("it is attached to {}", rw.name))
 }
