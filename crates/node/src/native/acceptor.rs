@@ -3,11 +3,18 @@
 //! It starts on the listener thread, so that peers and operators wait for no client. An RO's connection then goes to
 //! replication. A client's moves to the session threads at its first request other than a status request or a control
 //! command, and stays there.
+//!
+//! Invariant (C2): however many clients connect or poll, the listener thread checks its sockets after each TLS key exchange,
+//! and after each turn of a client that is not an admin. A probe, or a control command whose connection has had its
+//! key exchange, therefore waits for few of them.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::frame::{
@@ -15,7 +22,7 @@ use headwater_protocol::frame::{
 };
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::text::Name;
-use headwater_security::{Guard, Principal, Stream, Wire, into_wire, take};
+use headwater_security::{Guard, Principal, Role, Stream, Wire, into_wire, take};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -24,7 +31,7 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 use crate::native::session::{Lane, Limits, Session};
-use crate::pace::Sliced;
+use crate::pace::{Sliced, next_slice};
 use crate::{ConnectionPermit, ConnectionPermits, Gate, Service, Stop};
 
 /// The timeout of the connection handshake, including TLS and authentication.
@@ -118,9 +125,13 @@ impl<S: Service> Acceptor<S> {
             }
             None => reserved(),
         };
+        let is_admin = principal.role == Role::Admin;
         let gate = Gate::new(Some(principal.into()), account).until_revoked(&self.guard);
         let mut session = Session::new(gate, self.service.clone(), self.limits.clone()).with_version(version);
-        session.run(&mut stream, lane, &stop).await?;
+        {
+            let running = pin!(session.run(&mut stream, lane, &stop));
+            if is_admin { running.await? } else { in_turns(running).await? }
+        }
         if !session.is_paused() {
             return Ok(None);
         }
@@ -165,6 +176,11 @@ impl<S: Service> Acceptor<S> {
         peer: SocketAddr,
         permit: &mut ConnectionPermit,
     ) -> io::Result<Option<Handshake>> {
+        if self.tls.is_some() {
+            // The key exchange starts at the first byte.
+            stream.peek(&mut [0]).await?;
+            next_slice().await;
+        }
         let mut stream = take(stream, self.tls.as_ref()).await?;
         let mut bytes = [0; OPENING_BYTES];
         stream.read_exact(&mut bytes).await?;
@@ -202,6 +218,19 @@ impl<S: Service> Acceptor<S> {
     }
 }
 
+/// Runs `task`, which waits for its turn whenever it is woken.
+async fn in_turns<F: Future>(mut task: Pin<&mut F>) -> F::Output {
+    let mut turn = pin!(next_slice());
+    poll_fn(|cx| {
+        if turn.as_mut().poll(cx).is_pending() {
+            return Poll::Pending;
+        }
+        turn.set(next_slice());
+        task.as_mut().poll(cx)
+    })
+    .await
+}
+
 /// Makes the current runtime drive the socket. Otherwise the listener thread would relay every request's wake-up.
 fn reregister(mut stream: Stream<TcpStream>) -> io::Result<Stream<TcpStream>> {
     match stream {
@@ -213,4 +242,46 @@ fn reregister(mut stream: Stream<TcpStream>) -> io::Result<Stream<TcpStream>> {
         }
     }
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use tokio::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_control_command_overtakes_the_requests_of_many_clients() {
+        const CLIENTS: usize = 100;
+        let (served, mut peers) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+        let mut connect = || {
+            let (peer, node) = std::os::unix::net::UnixStream::pair().unwrap();
+            node.set_nonblocking(true).unwrap();
+            peers.push(peer);
+            UnixStream::from_std(node).unwrap()
+        };
+        let clients = Vec::from_iter((0..CLIENTS).map(|_| {
+            let (mut socket, served) = (connect(), served.clone());
+            tokio::spawn(Sliced::new(async move {
+                let session = async {
+                    served.fetch_add(1, Relaxed);
+                    socket.read_u8().await.unwrap();
+                    served.fetch_add(1, Relaxed);
+                };
+                in_turns(pin!(session)).await;
+            }))
+        }));
+        let (mut socket, seen) = (connect(), served.clone());
+        let command = tokio::spawn(async move { socket.read_u8().await.map(|_| seen.load(Relaxed)) });
+        while served.load(Relaxed) < CLIENTS {
+            tokio::task::yield_now().await;
+        }
+        // The command arrives last.
+        peers.iter_mut().for_each(|peer| peer.write_all(b"!").unwrap());
+        assert!(command.await.unwrap().unwrap() <= CLIENTS + 2);
+        futures_util::future::try_join_all(clients).await.unwrap();
+    }
 }
