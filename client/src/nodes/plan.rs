@@ -63,10 +63,11 @@ impl Plan {
             |address| statuses.iter().flat_map(|status| mentioned_by(status)).any(|it| it == address);
         if self.scope == Scope::Routing
             && current_rw(&statuses).is_none()
-            && known.iter().all(|address| is_mentioned(&address[..]))
             && let Some(latest) = statuses.iter().max_by_key(|status| status.epoch)
             && let Some(rw) = latest.upstream.as_ref().filter(|rw| rw.connected)
-            && (known.contains(&rw.address) || discovered.contains(&rw.address))
+            && (known.contains(&rw.address)
+                || (discovered.contains(&rw.address)
+                    && known.iter().all(|address| is_mentioned(&address[..]))))
         {
             return Round::Lead(rw.address.clone());
         }
