@@ -1,5 +1,7 @@
 //! The node's side of these exchanges is `pgwire`, an independent implementation.
 
+#![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
+
 use pgwire::api::auth::sasl::scram::{ScramSecret, ScramServerAuth, gen_salted_password};
 
 use super::*;
