@@ -51,8 +51,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     use rustix::event::{EventfdFlags, eventfd};
-    use tokio::io::Interest;
-    use tokio::io::unix::AsyncFd;
+    use tokio::net::unix::pipe::Receiver;
     use tokio::sync::Barrier;
     use tokio::task::JoinSet;
 
@@ -64,12 +63,14 @@ mod tests {
     /// thread has served between two of its own.
     async fn longest_wait(served: Arc<AtomicUsize>, connected: Arc<Barrier>) -> usize {
         let socket = eventfd(0, EventfdFlags::CLOEXEC).unwrap();
-        let socket = AsyncFd::with_interest(socket, Interest::READABLE).unwrap();
+        let socket = Receiver::from_owned_fd_unchecked(socket).unwrap();
         connected.wait().await;
         let mut turns = Vec::new();
         while served.load(Relaxed) < 20 * CLIENTS {
             rustix::io::write(&socket, &1_u64.to_le_bytes()).unwrap();
-            socket.readable().await.unwrap().clear_ready();
+            socket.readable().await.unwrap();
+            // Clears the readiness, as a read that has emptied a socket does.
+            socket.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into())).unwrap_err();
             turns.push(served.fetch_add(1, Relaxed));
         }
         turns.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(usize::MAX)
