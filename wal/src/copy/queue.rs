@@ -1,7 +1,7 @@
 //! The records that wait for an RO's disk: how many may wait, and which of them form the next batch.
 //!
-//! Each segment costs several flushes. A batch therefore has about one segment at most, so that even a slow disk
-//! regularly reports progress and makes room.
+//! Each segment costs several flushes. A batch is therefore no larger than a segment, unless it is a single record. It then
+//! starts at most one, so even a slow disk regularly reports progress and makes room.
 
 use std::collections::VecDeque;
 
@@ -94,7 +94,9 @@ impl Queue {
             AnyRecord::V1(Record::EpochStart(_, _, ring_bytes)) => Some(ring_bytes),
             _ => None,
         };
-        let continues = |last: &Chunk| last.last.lsn == received.start && last.bytes() < self.segment_bytes;
+        let bytes = size_of_val(header) + size_of_val(body);
+        let continues =
+            |last: &Chunk| last.last.lsn == received.start && last.bytes() + bytes <= self.segment_bytes;
         if starts.is_some() || !self.chunks.back().is_some_and(continues) {
             self.chunks.push_back(Chunk {
                 at: received.start,
@@ -111,15 +113,17 @@ impl Queue {
             chunk.last = received.last_record();
             chunk.format = chunk.format.max(format);
         }
-        self.bytes += size_of_val(header) + size_of_val(body);
+        self.bytes += bytes;
         was_empty || (!had_full_batch && self.has_full_batch())
     }
 
-    /// Removes the oldest chunks, until they have the size of a segment.
+    /// Removes the oldest chunk, and as many more as fit into a segment with it.
     pub(super) fn take_batch(&mut self) -> VecDeque<Chunk> {
         let mut bytes = 0;
         let mut count = 0;
-        while let Some(chunk) = self.chunks.get(count).filter(|_| bytes < self.segment_bytes) {
+        while let Some(chunk) = self.chunks.get(count)
+            && (count == 0 || bytes + chunk.bytes() <= self.segment_bytes)
+        {
             bytes += chunk.bytes();
             count += 1;
         }
@@ -177,6 +181,21 @@ pub(super) mod tests {
         assert_eq!(ranges, [0..64, 64..128, 128..160]);
         assert_eq!(queue.bytes, 0);
         assert!(!queue.flush_requested);
+    }
+
+    #[test]
+    fn h6_a_batch_of_several_records_starts_at_most_one_segment() {
+        for words in [1000, 3000, 5000, 8000] {
+            let mut queue = queue_of(SEGMENT_BYTES, 40, words);
+            while !queue.is_empty() {
+                let batch = queue.take_batch();
+                let segment_before = |lsn: Lsn| lsn.get().div_ceil(SEGMENT_BYTES);
+                let started = segment_before(batch[batch.len() - 1].last.lsn) - segment_before(batch[0].at);
+                assert!(started <= 1, "{started} segments with records of {words} words");
+            }
+        }
+        let mut oversized = queue_of(SEGMENT_BYTES, 2, 9000);
+        assert_eq!([oversized.take_batch().len(), oversized.take_batch().len()], [1, 1]);
     }
 
     #[test]
