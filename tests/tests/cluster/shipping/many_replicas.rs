@@ -13,6 +13,7 @@ use super::*;
 use crate::fixtures::embedded::{assert_local, over};
 
 const STALL: &str = "inject=all:delay_exit=600s";
+const ROUNDS_BEGIN: &str = "shipping to non-voters in rounds";
 const RING: usize = RING_BYTES / 4;
 
 async fn non_voter(cluster: &Cluster, name: &str, transport: &str, flags: &[(&'static str, &str)]) -> Node {
@@ -58,8 +59,10 @@ async fn s7_only_weak_reads_of_non_voters_wait_for_a_round() {
     holder.until_read_lease(ReadLeaseState::Held).await;
     let mut readers = Vec::new();
     for (name, transport) in [("a", "tcp"), ("b", "shm"), ("c", "tcp")] {
+        assert!(!cluster.rw.log().contains(ROUNDS_BEGIN), "the holder does not count toward the two");
         readers.push(non_voter(&cluster, name, transport, &[]).await);
     }
+    cluster.rw.logged(ROUNDS_BEGIN).await;
     let has_it = async |ro: &Node, seqno| {
         eventually("the record arrives", async || {
             (head(ro, "s", Eventual).await == Some(seqno)).then_some(())
