@@ -9,6 +9,7 @@ mod record;
 mod removals;
 mod single;
 mod snapshot;
+mod states;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ const FREED_HERE: usize = 50_000;
 /// - One thread applies changes in log order, while any number of threads read.
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`. The idle shards and the tombstones are
 ///   in `packed`.
-/// - Locks are taken in the order `names`, `changed`, `maps` by ascending index, then `packed`, `evicted` or `scopes`.
+/// - Locks are taken in the order `names`, `changing`, `maps` by ascending index, then `packed`, `evicted` or `scopes`.
 /// - `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
@@ -68,8 +69,10 @@ pub struct ShardLog {
     idle_count: AtomicU64,
     /// Rises with each head that returns to memory, and thus orders reads while nothing is written.
     restored_at: CachePadded<AtomicU64>,
-    /// The LSN of the newest change. Every change holds this lock, so a [`Snapshot`] excludes them all.
-    changed: CachePadded<RwLock<Lsn>>,
+    /// Every change holds this lock, so a [`Snapshot`] excludes them all.
+    changing: CachePadded<RwLock<()>>,
+    /// The LSN of the newest change. It is stored under `changing`, while that change's shards are locked or fenced.
+    changed: CachePadded<AtomicU64>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
@@ -118,6 +121,7 @@ impl ShardLog {
     /// `maps` is a power of two.
     fn with_maps(maps: usize) -> ShardLog {
         ShardLog {
+            changing: CachePadded::default(),
             changed: CachePadded::default(),
             maps: (0..maps).map(|_| CachePadded::default()).collect(),
             names: RwLock::default(),
@@ -508,17 +512,24 @@ impl ShardLog {
 
     #[inline]
     fn begin_change(&self) -> Changing<'_> {
-        Changing(self.changed.write())
+        Changing { _lock: self.changing.write(), changed: &self.changed }
+    }
+
+    fn changed(&self) -> Lsn {
+        Lsn::new(self.changed.load(Ordering::Acquire))
     }
 }
 
 /// Excludes snapshots until it is dropped.
-struct Changing<'a>(RwLockWriteGuard<'a, Lsn>);
+struct Changing<'a> {
+    _lock: RwLockWriteGuard<'a, ()>,
+    changed: &'a AtomicU64,
+}
 
 impl Changing<'_> {
     /// Keeps the larger LSN: replay applies changes that are older than other shards of a checkpoint.
     fn applied(&mut self, lsn: Lsn) {
-        *self.0 = lsn.max(*self.0);
+        self.changed.store(lsn.get().max(self.changed.load(Ordering::Relaxed)), Ordering::Release);
     }
 }
 

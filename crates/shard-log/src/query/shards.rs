@@ -48,12 +48,13 @@ impl Query for HeadsQuery<'_> {
     }
 
     fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Self::Output, Option<Bounds>) {
-        let snapshot = log.snapshot();
-        let metas = self.shards.iter().map(|shard| snapshot.head_meta(shard));
-        let shards = snapshot.heads(self.shards, self.with_data);
-        let needs_meta = self.with_meta || shards.as_ref().is_ok_and(|shards| self.lacks_data(shards));
-        let metas = if needs_meta { metas.collect() } else { Vec::new() };
-        (shards.map(|shards| (shards, metas, snapshot.reflects(position, served))), None)
+        log.with_states(self.shards, |states| {
+            let metas = self.shards.iter().map(|shard| states.head_meta(shard));
+            let shards = states.heads(self.shards, self.with_data);
+            let needs_meta = self.with_meta || shards.as_ref().is_ok_and(|shards| self.lacks_data(shards));
+            let metas = if needs_meta { metas.collect() } else { Vec::new() };
+            (shards.map(|shards| (shards, metas, states.reflects(position, served))), None)
+        })
     }
 }
 
