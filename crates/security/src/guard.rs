@@ -34,7 +34,7 @@ impl Guard {
 
     /// Why a client that connects to `address` now would reject the certificate. Checks the issuer only if `identity` has trusted CAs.
     pub fn certificate_errors(&self, address: &str, identity: &Identity) -> Vec<SecurityError> {
-        let roots = identity.roots.as_deref();
+        let roots = identity.roots.as_ref();
         self.certificate.iter().flat_map(|certificate| certificate.errors(address, roots)).collect()
     }
 

@@ -2,6 +2,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::UnixTime;
@@ -23,6 +24,16 @@ pub struct Certificate(Arc<Resolver>);
 struct Resolver {
     path: PathBuf,
     certified: Watched<CertifiedKey>,
+    /// Every status reports on the chain, and verifying it costs as much as a handshake.
+    last_check: Mutex<Option<Arc<ChainCheck>>>,
+}
+
+/// A verification of the chain, with all its inputs. The time counts in seconds.
+struct ChainCheck {
+    certified: Arc<CertifiedKey>,
+    roots: Option<Arc<RootCertStore>>,
+    time: UnixTime,
+    error: Option<Error>,
 }
 
 impl Certificate {
@@ -31,7 +42,7 @@ impl Certificate {
         let files = vec![chain.to_owned(), key.to_owned()];
         let (path, chain, key) = (chain.to_owned(), chain.to_owned(), key.to_owned());
         let certified = Watched::open(files, move || read(&chain, &key))?;
-        Ok(Certificate(Arc::new(Resolver { path, certified })))
+        Ok(Certificate(Arc::new(Resolver { path, certified, last_check: Mutex::default() })))
     }
 
     /// Whether the certificate names the host of `address` (`HOST:PORT`).
@@ -44,20 +55,41 @@ impl Certificate {
     }
 
     /// Verifies the certificate as a client of `address` would. Without `roots`, any issuer passes.
-    pub(crate) fn errors(&self, address: &str, roots: Option<&RootCertStore>) -> Vec<SecurityError> {
+    pub(crate) fn errors(&self, address: &str, roots: Option<&Arc<RootCertStore>>) -> Vec<SecurityError> {
+        let chain = self.check_chain(roots, UnixTime::now());
+        let name = verify_server_name(&leaf(&chain.certified), &server_name(address)).err();
+        chain
+            .error
+            .iter()
+            .chain(&name)
+            .map(|error| SecurityError::new(&self.0.path, explain(error)))
+            .collect()
+    }
+
+    /// Verifies the chain, unless the last verification had the same inputs.
+    fn check_chain(&self, roots: Option<&Arc<RootCertStore>>, time: UnixTime) -> Arc<ChainCheck> {
         let certified = self.0.certified.get();
-        let leaf = leaf(&certified);
-        let chain = verify_server_cert_signed_by_trust_anchor(
-            &leaf,
-            roots.unwrap_or(&RootCertStore::empty()),
+        let is_current = |last: &Arc<ChainCheck>| {
+            Arc::ptr_eq(&last.certified, &certified)
+                && last.roots.as_ref().map(Arc::as_ptr) == roots.map(Arc::as_ptr)
+                && last.time == time
+        };
+        if let Some(last) = self.0.last_check.lock().clone().filter(is_current) {
+            return last;
+        }
+        let verified = verify_server_cert_signed_by_trust_anchor(
+            &leaf(&certified),
+            roots.map_or(&RootCertStore::empty(), |roots| roots),
             &certified.cert[1..],
-            UnixTime::now(),
+            time,
             aws_lc_rs::default_provider().signature_verification_algorithms.all,
         );
-        let chain =
-            chain.err().filter(|error| roots.is_some() || *error != CertificateError::UnknownIssuer.into());
-        let name = verify_server_name(&leaf, &server_name(address)).err();
-        chain.iter().chain(&name).map(|error| SecurityError::new(&self.0.path, explain(error))).collect()
+        let error = verified
+            .err()
+            .filter(|error| roots.is_some() || *error != CertificateError::UnknownIssuer.into());
+        let check = Arc::new(ChainCheck { certified, roots: roots.cloned(), time, error });
+        *self.0.last_check.lock() = Some(check.clone());
+        check
     }
 
     /// A TLS acceptor that offers `protocols` through ALPN.
@@ -105,5 +137,32 @@ impl ResolvesServerCert for Resolver {
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Resolver")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_chain_is_verified_again_only_in_another_second_or_with_other_roots() {
+        let dir = tempfile::tempdir().unwrap();
+        let [chain, key] = ["chain", "key"].map(|name| dir.path().join(name));
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        std::fs::write(&chain, generated.cert.pem()).unwrap();
+        std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
+        let certificate = Certificate::open(&chain, &key).unwrap();
+        let check = |roots, seconds| {
+            certificate.check_chain(roots, UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
+        };
+
+        let valid = check(None, 1 << 31);
+        assert!(valid.error.is_none() && Arc::ptr_eq(&valid, &check(None, 1 << 31)));
+        let strangers = Arc::new(RootCertStore::empty());
+        assert!(check(Some(&strangers), 1 << 31).error.is_some());
+        assert!(check(None, 1 << 31).error.is_none());
+        assert!(check(None, 0).error.is_some(), "it was not valid yet");
     }
 }
