@@ -127,21 +127,26 @@ impl Deferred {
         self.ready = self.waiting.next().await;
     }
 
-    /// The next read whose batch has finished waiting.
+    /// The arrival of the next read whose batch has finished waiting.
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<(Frame, Arrival)> {
+    pub(super) fn next_arrival(&mut self) -> Option<Arrival> {
         // Continue with the next batch if it is ready, so that their responses share a socket write.
         if self.is_waiting() {
             self.fetched().now_or_never();
         }
+        Some(self.ready.as_ref()?.arrival)
+    }
+
+    /// Removes the first of [`Deferred::frames`].
+    pub(super) fn pop(&mut self) -> Option<Frame> {
         let batch = self.ready.as_mut()?;
-        let next = (split(&mut batch.frames)?, batch.arrival);
+        let next = split(&mut batch.frames)?;
         batch.arrival.has_fetched = false;
         self.consume(1, 0);
         Some(next)
     }
 
-    /// The rest of the batch of the last [`Deferred::pop`].
+    /// The rest of the batch of [`Deferred::next_arrival`].
     pub(super) fn frames(&self) -> &[u8] {
         self.ready.as_ref().map_or(&[], |batch| &batch.frames)
     }

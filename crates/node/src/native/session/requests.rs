@@ -77,12 +77,18 @@ impl<S: Service> Session<S> {
     /// slice ended first.
     pub(super) async fn take(&mut self) -> io::Result<bool> {
         while self.output.has_room()
-            && let Some((frame, arrival)) = self.deferred.pop()
+            && let Some(arrival) = self.deferred.next_arrival()
         {
-            self.start(frame, arrival).await?;
+            // The read that caused a fetch reports that, which a run cannot.
+            let frames = if arrival.has_fetched { &[] } else { self.deferred.frames() };
             let (count, bytes) =
-                head_run::serve(self.deferred.frames(), arrival, &self.gate, &self.service, &mut self.output);
+                head_run::serve(frames, arrival, &self.gate, &self.service, &mut self.output);
             self.deferred.consume(count, bytes);
+            if count == 0
+                && let Some(frame) = self.deferred.pop()
+            {
+                self.start(frame, arrival).await?;
+            }
             self.is_shedding &= self.is_saturated();
             if self.deferred.len() > 0 && slice_is_over() {
                 return Ok(true);
