@@ -57,7 +57,7 @@ pub(crate) async fn read_alone<Q: Query>(
     deadline: Instant,
 ) -> Result<Q::Output, Interrupted> {
     let found = state.positions.applied.get();
-    let mut levels = Levels::new(query.scope(), &upstream.layout);
+    let mut levels = Levels::on(query.scope(), upstream);
     let read = async {
         loop {
             let bounds = state.log.view(query).await.shard_bounds();

@@ -18,11 +18,15 @@ use crate::lease::table::ReceivedTable;
 use crate::partial::apply_selected;
 use crate::quota::{Budget, Quota, TooSmall};
 use crate::tracking::Tracking;
+use crate::unapplied::{INDEXED_CHANGES_MIN, Unapplied, changes};
 
-/// The most records that a step receives before it applies the committed ones.
+/// The most records that a step receives. It then applies this many changes at most, give or take a record, so that
+/// reception never waits long for large commits (R9).
 const BATCH: usize = 1024;
 /// The most log bytes per step, give or take a record. Entries then reuse the memory that earlier steps freed.
 const BATCH_BYTES: u64 = 4 << 20;
+/// While committed records wait to be applied, reception gets at most this far ahead, give or take a step.
+const AHEAD_BYTES_MAX: u64 = 16 << 20;
 /// How long bytes below the tail may fail to verify before they are fetched again.
 const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 
@@ -64,6 +68,9 @@ pub struct Applier {
     selection: Option<Selection>,
     recent: Option<Arc<RecentLog>>,
     pub(crate) tracking: Tracking,
+    /// The number of changes in the pending records.
+    pending_changes: usize,
+    pub(crate) unapplied: Arc<Unapplied>,
 }
 
 /// What an RO holds of the log: the last record in its state, and what it received and did not apply.
@@ -86,6 +93,10 @@ impl Held {
         self.pending.iter().any(|received| (received.end, received.chain) == (last.lsn, last.chain))
     }
 
+    fn has_committed(&self, committed: Lsn) -> bool {
+        self.pending.front().is_some_and(|record| record.end <= committed)
+    }
+
     /// Applies the pending records up to `committed`.
     pub fn apply_up_to(
         &mut self,
@@ -93,7 +104,7 @@ impl Held {
         log: &ShardLog,
         consistency_point: Lsn,
     ) -> Result<(), ApplyError> {
-        while self.pending.front().is_some_and(|record| record.end <= committed)
+        while self.has_committed(committed)
             && let Some(received) = self.pending.pop_front()
         {
             let last = received.last_record();
@@ -154,6 +165,8 @@ impl Applier {
         Applier {
             receiver,
             copy,
+            pending_changes: held.pending.iter().map(|received| changes(&received.record)).sum(),
+            unapplied: Arc::new(Unapplied::new()),
             held,
             consistency_point,
             unverified_since: None,
@@ -214,6 +227,7 @@ impl Applier {
     /// Returns the pending records and the log copy. The records are durable once the copy is dropped.
     pub(crate) fn close(&mut self) -> (Held, Option<LogCopy>) {
         let held = Held { applied: self.held.applied, pending: std::mem::take(&mut self.held.pending) };
+        self.pending_changes = 0;
         (held, self.copy.take())
     }
 
@@ -222,8 +236,8 @@ impl Applier {
         self.receiver.received()
     }
 
-    /// Receives records up to `tail`, and applies those up to `committed`. Returns whether it made progress.
-    /// If `awaited`, a commit waits for this node, so the records are flushed at once.
+    /// Receives records up to `tail`, and applies those up to `committed`, a batch of each. Returns whether it made
+    /// progress. If `awaited`, a commit waits for this node, so the records are flushed at once.
     pub(crate) fn step(
         &mut self,
         tail: Lsn,
@@ -233,7 +247,9 @@ impl Applier {
     ) -> Result<bool, ApplyError> {
         let mut moved = false;
         self.quota.begin(log, self.held.applied.lsn >= self.consistency_point)?;
-        let batch_end = self.received().advance(BATCH_BYTES);
+        let is_far_ahead = self.held.has_committed(committed)
+            && self.received() >= self.held.applied.lsn.advance(AHEAD_BYTES_MAX);
+        let batch_end = self.received().advance(if is_far_ahead { 0 } else { BATCH_BYTES });
         for _ in 0..BATCH {
             if self.received() >= batch_end || !self.has_room() || !self.quota.has_room() {
                 break;
@@ -267,6 +283,7 @@ impl Applier {
                     }
                     self.tracking.stamp(&record.record, record.end);
                     self.quota.received(record.record.entries_memory());
+                    self.pending_changes += changes(&record.record);
                     self.held.pending.push_back(record);
                     moved = true;
                 }
@@ -283,9 +300,17 @@ impl Applier {
         if let Some(copy) = self.copy.as_ref().filter(|_| awaited) {
             copy.request_flush();
         }
-        while self.held.pending.front().is_some_and(|record| record.end <= committed)
+        if self.pending_changes >= INDEXED_CHANGES_MIN {
+            self.unapplied.cover(self.held.applied.lsn, &self.held.pending);
+        } else {
+            self.unapplied.clear();
+        }
+        let changes_before = self.pending_changes;
+        while changes_before - self.pending_changes < BATCH
+            && self.held.has_committed(committed)
             && let Some(received) = self.held.pending.pop_front()
         {
+            self.pending_changes -= changes(&received.record);
             let (last, lsn) = (received.last_record(), received.end);
             debug_assert!(self.held.applied.lsn <= received.start && lsn <= committed);
             self.quota.pending -= received.record.entries_memory();

@@ -28,6 +28,7 @@ mod upstream;
 mod state;
 mod read;
 mod tracking;
+mod unapplied;
 mod ablations;
 mod stream;
 mod switch;

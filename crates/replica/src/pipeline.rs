@@ -16,6 +16,7 @@ use crate::apply::{Applier, ApplyError, Held};
 use crate::control;
 use crate::positions::Positions;
 use crate::tracking::TrackedPrefix;
+use crate::unapplied::Unapplied;
 
 /// The awaited positions for which records go to disk at once. `RECEIVED` is one, so that a killed RO rarely loses
 /// records that it has acknowledged. Other records are batched, because their commits depend only on the
@@ -39,6 +40,7 @@ pub struct ApplyPipeline {
     inner: Mutex<Inner>,
     /// The next value of [`progress::DEMAND`].
     demand: AtomicU64,
+    pub(crate) unapplied: Arc<Unapplied>,
 }
 
 struct Inner {
@@ -72,8 +74,9 @@ pub(crate) struct Stepped {
 
 impl ApplyPipeline {
     pub(crate) fn new(region: Arc<Region>, epoch: Epoch, applier: Applier) -> ApplyPipeline {
+        let unapplied = applier.unapplied.clone();
         let inner = Inner { applier, closed: false, failed: None, freshness: None };
-        ApplyPipeline { region, epoch, inner: Mutex::new(inner), demand: AtomicU64::new(0) }
+        ApplyPipeline { region, epoch, inner: Mutex::new(inner), demand: AtomicU64::new(0), unapplied }
     }
 
     /// The epoch of the link's RW.

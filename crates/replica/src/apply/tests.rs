@@ -12,7 +12,7 @@ use super::*;
 use crate::pipeline::ApplyPipeline;
 use crate::positions::Positions;
 
-const RING_BYTES: u64 = 64 << 10;
+const RING_BYTES: u64 = 256 << 10;
 
 /// An RW's log that shares its ring buffer with the RO.
 struct Rw {
@@ -223,4 +223,25 @@ fn l8_a_name_that_is_reused_after_a_pending_expiry_counts_as_created() {
     let reused = rw.append(0);
     applier.step(reused, first, false, &log).unwrap();
     assert_eq!(table.timestamp(Scope::Names, 0), reused);
+}
+
+#[test]
+fn r9_large_commits_are_indexed_before_they_are_applied_one_per_step() {
+    let mut rw = Rw::new();
+    let start = rw.wal.recovered();
+    let append = |n: usize| {
+        Step::adding(StepKind::Append, ShardName::new(&n.to_string()).unwrap(), Seqno::ZERO, Bytes::new())
+    };
+    let ends = [0, BATCH].map(|first| {
+        rw.appender.append(&Prepared::commit(&Vec::from_iter((first..first + BATCH).map(append)))).unwrap()
+    });
+    let (log, mut applier) = (ShardLog::new(), rw.applier(rw.wal.history()));
+    applier.step(ends[1], start, false, &log).unwrap();
+    let (index, applied) = (applier.unapplied.clone(), headwater_timestamp::Position::new(start));
+    assert_eq!(["2047", "2048"].map(|shard| index.is_unchanged(shard, &applied, ends[1])), [false, true]);
+    for end in ends {
+        assert!(applier.step(ends[1], ends[1], false, &log).unwrap());
+        assert_eq!(applier.applied().lsn, end);
+    }
+    assert!(!index.is_unchanged("2048", &applied, ends[1]), "the index is freed");
 }

@@ -29,7 +29,7 @@ impl ReplicaState {
         })
     }
 
-    /// Joins the next fetch for `reads`. The future ends with that fetch, the link or `deadline`, and returns
+    /// A future that joins the next fetch for `reads`. It ends with that fetch, the link or `deadline`, and returns
     /// whether the batch was the first to request the fetch.
     pub fn prefetch(
         &self,
@@ -49,7 +49,9 @@ impl ReplicaState {
             let Some(view) = self.log.try_view(&read) else { break };
             words.extend(Levels::new(read.scope(), &upstream.layout).words(view.shard_bounds()));
         }
-        let (fetch, is_first) = upstream.queue.request(words.into_iter(), words_max);
-        Box::pin(async move { upstream.queue.park(Some(fetch), deadline).await.is_ok() && is_first })
+        Box::pin(async move {
+            let mut fetch = upstream.queue.join(words.into_iter(), words_max, deadline).await;
+            (&mut fetch).await.is_ok() && fetch.is_first
+        })
     }
 }

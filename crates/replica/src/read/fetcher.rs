@@ -80,8 +80,9 @@ impl ReplicaState {
         let mut wakers: Vec<Waker> = Vec::new();
         let mut polling = Polling::default();
         let mut timer = pin!(sleep_until(Instant::now().into()));
-        while let Some(work) = queue.work() {
-            if work.is_fetch_due {
+        let mut is_timer_set = false;
+        while !queue.is_closed() {
+            if queue.is_fetch_due() {
                 queue.collect().await;
                 let mut words = buffers.pop().unwrap_or_default();
                 queue.take_fetch(&mut words);
@@ -93,13 +94,17 @@ impl ReplicaState {
                 let is_polled = upstream.transport == Transport::Tcp && polling.sent();
                 in_flight.push_back(Fetch { words, number, sent_at, values, is_polled });
             }
-            if let Some(at) = work.timer.filter(|at| timer.deadline() != (*at).into()) {
+            if let Some(at) = queue.take_new_timer() {
                 timer.as_mut().reset(at.into());
+                is_timer_set = true;
             }
             let polls = in_flight.front_mut().is_some_and(|fetch| fetch.keeps_polling(&mut polling));
             tokio::select! {
                 biased;
-                () = &mut timer, if work.timer.is_some() => queue.expire(Instant::now(), &mut wakers),
+                () = &mut timer, if is_timer_set => {
+                    is_timer_set = false;
+                    queue.expire(Instant::now(), &mut wakers);
+                }
                 completed = oldest(&mut in_flight) => {
                     let (fetch, values) = completed?;
                     if polls {
@@ -109,7 +114,7 @@ impl ReplicaState {
                     queue.complete_fetch(&mut wakers);
                     buffers.push(fetch.words);
                 }
-                () = queue.changed.notified() => {}
+                () = queue.has_work() => {}
                 // Tokio checks the sockets without blocking before it resumes a task that has yielded.
                 () = tokio::task::yield_now(), if polls => {}
             }

@@ -21,6 +21,8 @@ use headwater_shard_log::{Bounds, Scope};
 use headwater_timestamp::{Layout, Position};
 
 use crate::ablations;
+use crate::unapplied::Unapplied;
+use crate::upstream::Upstream;
 
 /// A scan that can touch more pages skips the page level: so many timestamps cost more than waiting for the
 /// shard.
@@ -47,6 +49,7 @@ pub(crate) enum Blocked {
 pub(crate) struct Levels<'a> {
     scope: Scope<'a>,
     layout: &'a Layout,
+    unapplied: Option<&'a Unapplied>,
     /// An LSN that suffices whatever the read touches.
     any: Option<Lsn>,
     /// An LSN that suffices for these pages.
@@ -60,11 +63,48 @@ pub(crate) struct Levels<'a> {
 impl<'a> Levels<'a> {
     #[inline]
     pub(crate) fn new(scope: Scope<'a>, layout: &'a Layout) -> Levels<'a> {
-        Levels { scope, layout, any: None, pages: None, has_waited: false, starts_at_shard: false }
+        Levels {
+            scope,
+            layout,
+            unapplied: None,
+            any: None,
+            pages: None,
+            has_waited: false,
+            starts_at_shard: false,
+        }
+    }
+
+    /// Levels that can also use the records that this link has received (R9).
+    #[inline]
+    pub(crate) fn on(scope: Scope<'a>, upstream: &'a Upstream) -> Levels<'a> {
+        Levels { unapplied: Some(&upstream.pipeline.unapplied), ..Levels::new(scope, &upstream.layout) }
     }
 
     /// Tries the levels in order. `timestamp` returns a word's value if it has one that is valid for this read.
+    #[inline]
     pub(crate) fn check(
+        &mut self,
+        applied: &Position,
+        bounds: impl FnOnce() -> Option<Bounds>,
+        timestamp: impl FnMut(usize) -> Option<Lsn>,
+    ) -> Result<Current, Blocked> {
+        self.check_timestamps(applied, bounds, timestamp)
+            .or_else(|blocked| self.check_unapplied(applied).ok_or(blocked))
+    }
+
+    /// R9: an LSN that suffices need not be applied if no record up to it changes the shard.
+    fn check_unapplied(&mut self, applied: &Position) -> Option<Current> {
+        let unapplied = self.unapplied?;
+        let shard = self.shard()?;
+        let is_unchanged = |lsn: Lsn| unapplied.is_unchanged(shard, applied, lsn);
+        if self.any.is_some_and(is_unchanged) {
+            return Some(Current { served: Served::Shard, pages: None });
+        }
+        let (pages, _) = self.pages.take_if(|(_, lsn)| is_unchanged(*lsn))?;
+        Some(Current { served: Served::Page, pages: Some(pages) })
+    }
+
+    fn check_timestamps(
         &mut self,
         applied: &Position,
         bounds: impl FnOnce() -> Option<Bounds>,

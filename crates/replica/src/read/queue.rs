@@ -2,15 +2,21 @@
 //!
 //! The queue holds only wakers. Each read builds its response on its own session, under that session's
 //! backpressure, and leaves the queue when it is dropped.
+//!
+//! A read locks the queue once, to join a fetch. The fetcher locks it to send and to complete a fetch, however many
+//! reads share that. All other checks load atomics.
 
+use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use futures_util::task::AtomicWaker;
 use headwater_timestamp::Layout;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
-use tokio::sync::Notify;
 
 use crate::read::pacing::{IN_FLIGHT_MAX, Pacing};
 
@@ -24,7 +30,7 @@ const COLLECT_ROUNDS_MAX: usize = 8;
 
 /// Numbers the fetches of a link from 1. They complete in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub(crate) struct FetchId(u64);
+struct FetchId(u64);
 
 /// Why a read stops waiting without a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,10 +42,22 @@ pub enum Interrupted {
     EpochLeaseExpired,
 }
 
+/// The atomics are stored only under the lock of `inner`, and before the tasks that they concern are woken.
 pub(crate) struct ReadQueue {
     inner: Mutex<Inner>,
-    /// Wakes the fetcher: a fetch is due, the timer must fire earlier, or the queue is closed.
-    pub(super) changed: Notify,
+    /// The last completed [`FetchId`]. No read of it, or of an earlier one, is in [`Inner::parked`].
+    completed: AtomicU64,
+    /// How often the timer has expired.
+    expirations: AtomicU64,
+    is_closed: AtomicBool,
+    is_fetch_due: AtomicBool,
+    has_new_timer: AtomicBool,
+    /// The reads that wait for the next fetch, or 0 if no more are expected.
+    collected: AtomicUsize,
+    requested_words: AtomicUsize,
+    fetcher: AtomicWaker,
+    #[cfg(test)]
+    pub(super) locks: AtomicUsize,
 }
 
 struct Inner {
@@ -52,8 +70,6 @@ struct Inner {
     is_requested: Vec<bool>,
     pacing: Pacing,
     sent: FetchId,
-    completed: FetchId,
-    closed: bool,
 }
 
 struct Parked {
@@ -61,12 +77,6 @@ struct Parked {
     deadline: Instant,
     expired: bool,
     waker: Option<Waker>,
-}
-
-/// What the fetcher has to do.
-pub(super) struct Work {
-    pub(super) is_fetch_due: bool,
-    pub(super) timer: Option<Instant>,
 }
 
 impl ReadQueue {
@@ -78,20 +88,38 @@ impl ReadQueue {
             is_requested: vec![false; layout.words()],
             pacing: Pacing::default(),
             sent: FetchId::default(),
-            completed: FetchId::default(),
-            closed: false,
         };
-        ReadQueue { inner: Mutex::new(inner), changed: Notify::new() }
+        ReadQueue {
+            requested_words: AtomicUsize::new(inner.words.len()),
+            inner: Mutex::new(inner),
+            completed: AtomicU64::new(0),
+            expirations: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
+            is_fetch_due: AtomicBool::new(false),
+            has_new_timer: AtomicBool::new(false),
+            collected: AtomicUsize::new(0),
+            fetcher: AtomicWaker::new(),
+            #[cfg(test)]
+            locks: AtomicUsize::new(0),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        #[cfg(test)]
+        self.locks.fetch_add(1, Relaxed);
+        self.inner.lock()
     }
 
     /// Joins the next fetch, which is sent after this call (R1), and adds `words` while it has fewer than
-    /// `words_max`. Returns the fetch, and whether this read is its first.
-    pub(super) fn request(
+    /// `words_max`. It is ready at once, with the wait for that fetch.
+    pub(super) async fn join(
         &self,
         mut words: impl Iterator<Item = usize>,
         words_max: usize,
-    ) -> (FetchId, bool) {
-        let mut inner = self.inner.lock();
+        deadline: Instant,
+    ) -> Park<'_> {
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        let mut inner = self.lock();
         while inner.words.len() < words_max
             && let Some(word) = words.next()
         {
@@ -101,26 +129,64 @@ impl ReadQueue {
         }
         let was_due = inner.pacing.is_due();
         inner.pacing.add_read();
-        if !was_due && inner.pacing.is_due() {
-            self.changed.notify_one();
+        self.publish_next_fetch(&inner);
+        let mut park = self.park(deadline);
+        park.fetch = Some(FetchId(inner.sent.0 + 1));
+        park.is_first = inner.pacing.waiting() == 1;
+        let has_work = park.register(&mut inner, waker) || (!was_due && inner.pacing.is_due());
+        drop(inner);
+        if has_work {
+            self.fetcher.wake();
         }
-        (FetchId(inner.sent.0 + 1), inner.pacing.waiting() == 1)
+        park
     }
 
     /// The number of words that the next fetch has so far.
     pub(super) fn requested_words(&self) -> usize {
-        self.inner.lock().words.len()
+        self.requested_words.load(Relaxed)
     }
 
-    /// Waits for `fetch` to complete. With `None`, waits until `deadline` passes or the queue closes.
-    pub(super) fn park(&self, fetch: Option<FetchId>, deadline: Instant) -> Park<'_> {
-        Park { queue: self, fetch, deadline, key: None }
+    /// Waits for no fetch, but only until `deadline` passes or the queue closes.
+    pub(super) fn park(&self, deadline: Instant) -> Park<'_> {
+        Park { queue: self, fetch: None, is_first: false, deadline, registration: None }
     }
 
-    /// None once the queue is closed.
-    pub(super) fn work(&self) -> Option<Work> {
-        let inner = self.inner.lock();
-        (!inner.closed).then(|| Work { is_fetch_due: inner.pacing.is_due(), timer: inner.timer })
+    fn publish_next_fetch(&self, Inner { pacing, words, .. }: &Inner) {
+        self.requested_words.store(words.len(), Relaxed);
+        self.collected.store(if pacing.expects_more_reads() { pacing.waiting() } else { 0 }, Relaxed);
+        self.is_fetch_due.store(pacing.is_due(), Release);
+    }
+
+    fn has_completed(&self, fetch: Option<FetchId>) -> bool {
+        fetch.is_some_and(|fetch| fetch.0 <= self.completed.load(Acquire))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Acquire)
+    }
+
+    pub(super) fn is_fetch_due(&self) -> bool {
+        self.is_fetch_due.load(Acquire)
+    }
+
+    /// When the fetcher must call [`ReadQueue::expire`], if that has changed since the last call.
+    pub(super) fn take_new_timer(&self) -> Option<Instant> {
+        if !self.has_new_timer.load(Acquire) {
+            return None;
+        }
+        let inner = self.lock();
+        self.has_new_timer.store(false, Relaxed);
+        inner.timer
+    }
+
+    /// Returns once a fetch is due, the timer is new, or the queue is closed. Only the fetcher calls it.
+    pub(super) async fn has_work(&self) {
+        poll_fn(|context| {
+            self.fetcher.register(context.waker());
+            let has_work = self.is_fetch_due() || self.has_new_timer.load(Acquire) || self.is_closed();
+            if has_work { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     /// Lets reads that have already arrived on other connections join the next fetch, by yielding while more
@@ -128,12 +194,9 @@ impl ReadQueue {
     pub(super) async fn collect(&self) {
         let mut before = 0;
         for _ in 0..COLLECT_ROUNDS_MAX {
-            {
-                let pacing = &self.inner.lock().pacing;
-                if !pacing.expects_more_reads() || pacing.waiting() == before {
-                    return;
-                }
-                before = pacing.waiting();
+            let collected = self.collected.load(Relaxed);
+            if std::mem::replace(&mut before, collected) == collected {
+                return;
             }
             tokio::task::yield_now().await;
         }
@@ -141,31 +204,39 @@ impl ReadQueue {
 
     /// Moves the next fetch's words into `words`. Later reads join another fetch.
     pub(super) fn take_fetch(&self, words: &mut Vec<usize>) {
-        let inner = &mut *self.inner.lock();
+        let inner = &mut *self.lock();
         words.clone_from(&inner.words);
         inner.words.drain(1..).for_each(|word| inner.is_requested[word] = false);
         inner.pacing.sent();
         inner.sent.0 += 1;
+        self.publish_next_fetch(inner);
     }
 
-    /// The oldest fetch has completed and its values are published. Collects the wakers of its reads.
+    /// The oldest fetch has completed and its values are published. Removes its reads, and collects their wakers.
     pub(super) fn complete_fetch(&self, wakers: &mut Vec<Waker>) {
-        let inner = &mut *self.inner.lock();
+        let inner = &mut *self.lock();
         inner.pacing.completed();
-        inner.completed.0 += 1;
-        let served = inner.parked.iter_mut().filter(|(_, read)| read.fetch == Some(inner.completed));
-        wakers.extend(served.filter_map(|(_, read)| read.waker.take()));
+        self.publish_next_fetch(inner);
+        let completed = FetchId(self.completed.fetch_add(1, Release) + 1);
+        inner.parked.retain(|_, read| {
+            let is_served = read.fetch == Some(completed);
+            wakers.extend(read.waker.take_if(|_| is_served));
+            !is_served
+        });
+        inner.forget_vacant_slots();
     }
 
     /// Collects the wakers of the reads whose deadlines have passed, and moves the timer to the next deadline.
     pub(super) fn expire(&self, now: Instant, wakers: &mut Vec<Waker>) {
-        let inner = &mut *self.inner.lock();
+        let inner = &mut *self.lock();
         for (_, read) in inner.parked.iter_mut().filter(|(_, read)| read.deadline <= now) {
             read.expired = true;
             wakers.extend(read.waker.take());
         }
+        self.expirations.fetch_add(1, Release);
         inner.timer =
             inner.parked.iter().filter(|(_, read)| !read.expired).map(|(_, read)| read.deadline).min();
+        self.has_new_timer.store(inner.timer.is_some(), Release);
         // Iterating over the slab visits vacant slots too, so free those that a burst of reads left behind.
         inner.parked.shrink_to_fit();
     }
@@ -173,48 +244,100 @@ impl ReadQueue {
     /// Interrupts all reads, now and later, and ends the fetcher.
     pub(crate) fn close(&self) {
         let wakers: Vec<Waker> = {
-            let mut inner = self.inner.lock();
-            inner.closed = true;
+            let mut inner = self.lock();
+            self.is_closed.store(true, Release);
             inner.parked.iter_mut().filter_map(|(_, read)| read.waker.take()).collect()
         };
         wakers.into_iter().for_each(Waker::wake);
-        self.changed.notify_one();
+        self.fetcher.wake();
     }
 }
 
-/// The future of [`ReadQueue::park`].
+impl Inner {
+    fn forget_vacant_slots(&mut self) {
+        if self.parked.is_empty() {
+            self.parked.clear();
+        }
+    }
+}
+
+/// A read's wait. It succeeds once its fetch has completed.
 pub(super) struct Park<'a> {
     queue: &'a ReadQueue,
     fetch: Option<FetchId>,
+    /// Whether this read was the first to request its fetch.
+    pub(super) is_first: bool,
     deadline: Instant,
-    key: Option<usize>,
+    registration: Option<Registration>,
+}
+
+/// A read's entry in [`Inner::parked`]. The key is valid until the read's fetch completes.
+struct Registration {
+    key: usize,
+    waker: Waker,
+    /// [`ReadQueue::expirations`] when the read was last known to be unexpired.
+    expirations: u64,
+}
+
+impl Park<'_> {
+    /// Returns whether the fetcher must be woken, to move its timer.
+    fn register(&mut self, inner: &mut Inner, waker: Waker) -> bool {
+        let Park { queue, fetch, deadline, .. } = *self;
+        let parked = Parked { fetch, deadline, expired: false, waker: Some(waker.clone()) };
+        let key = match &self.registration {
+            Some(Registration { key, .. }) => {
+                inner.parked[*key] = parked;
+                *key
+            }
+            None => inner.parked.insert(parked),
+        };
+        self.registration = Some(Registration { key, waker, expirations: queue.expirations.load(Relaxed) });
+        let is_earliest = inner.timer.is_none_or(|timer| deadline < timer);
+        if is_earliest {
+            inner.timer = Some(deadline);
+            queue.has_new_timer.store(true, Release);
+        }
+        is_earliest
+    }
+
+    /// Whether the queue will wake `waker`, or has just done so, when the wait ends.
+    fn is_registered(&self, waker: &Waker) -> bool {
+        let is_current = |registration: &Registration| {
+            registration.waker.will_wake(waker)
+                && registration.expirations == self.queue.expirations.load(Acquire)
+        };
+        self.registration.as_ref().is_some_and(is_current) && !self.queue.is_closed()
+    }
 }
 
 impl Future for Park<'_> {
     type Output = Result<(), Interrupted>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Park { queue, fetch, deadline, key } = &mut *self;
-        let (fetch, deadline) = (*fetch, *deadline);
-        let mut inner = queue.inner.lock();
-        if fetch.is_some_and(|fetch| fetch <= inner.completed) {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let queue = self.queue;
+        if queue.has_completed(self.fetch) {
             return Poll::Ready(Ok(()));
         }
+        if self.is_registered(context.waker()) {
+            return Poll::Pending;
+        }
+        let mut inner = queue.lock();
         // Completion takes precedence over the deadline, because a session under backpressure may poll late.
-        if key.is_some_and(|key| inner.parked[key].expired) {
+        if queue.has_completed(self.fetch) {
+            return Poll::Ready(Ok(()));
+        }
+        if self.registration.as_ref().is_some_and(|registration| inner.parked[registration.key].expired) {
             return Poll::Ready(Err(Interrupted::Deadline));
         }
-        if inner.closed {
+        if queue.is_closed() {
             return Poll::Ready(Err(Interrupted::LinkClosed));
         }
-        let parked = Parked { fetch, deadline, expired: false, waker: Some(cx.waker().clone()) };
-        match *key {
-            Some(key) => inner.parked[key] = parked,
-            None => *key = Some(inner.parked.insert(parked)),
-        }
-        if inner.timer.is_none_or(|timer| deadline < timer) {
-            inner.timer = Some(deadline);
-            queue.changed.notify_one();
+        // Dropping a waker may free a task, so the last reference to the previous one outlives the lock.
+        let previous = self.registration.as_ref().map(|registration| registration.waker.clone());
+        let has_work = self.register(&mut inner, context.waker().clone());
+        drop((inner, previous));
+        if has_work {
+            queue.fetcher.wake();
         }
         Poll::Pending
     }
@@ -222,14 +345,13 @@ impl Future for Park<'_> {
 
 impl Drop for Park<'_> {
     fn drop(&mut self) {
-        let Some(key) = self.key else { return };
-        let mut inner = self.queue.inner.lock();
-        let parked = inner.parked.remove(key);
-        if inner.parked.is_empty() {
-            inner.parked.clear();
+        let is_parked = || !self.queue.has_completed(self.fetch);
+        let Some(registration) = self.registration.as_ref().filter(|_| is_parked()) else { return };
+        let mut inner = self.queue.lock();
+        if is_parked() {
+            // The registration has the waker too, so this frees no task under the lock.
+            inner.parked.remove(registration.key);
+            inner.forget_vacant_slots();
         }
-        drop(inner);
-        // Not under the lock: dropping a waker may free a task.
-        drop(parked);
     }
 }

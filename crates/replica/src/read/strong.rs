@@ -16,9 +16,10 @@ use tracing::{Instrument, debug_span};
 
 use crate::ablations;
 use crate::read::levels::{Blocked, Current, Levels};
-use crate::read::queue::{FETCH_WORDS_MAX, FetchId, Interrupted};
+use crate::read::queue::{FETCH_WORDS_MAX, Interrupted, Park};
 use crate::read::stats::{BY_LEASE, EXECUTED, FETCHES, STRONG};
 use crate::state::ReplicaState;
+use crate::unapplied::is_far_ahead;
 use crate::upstream::Upstream;
 
 /// Log filters match these names, so they do not follow the module path.
@@ -65,7 +66,7 @@ impl ReplicaState {
     pub fn serve_strong<Q: Query>(&self, view: View<'_, &Q>, arrival: Arrival) -> Option<Q::Output> {
         let upstream = self.current();
         let upstream = upstream.as_deref().filter(|_| ablations::shares())?;
-        let mut levels = Levels::new(view.query().scope(), &upstream.layout);
+        let mut levels = Levels::on(view.query().scope(), upstream);
         self.attempt(upstream, view, &mut levels, arrival).ok()
     }
 
@@ -108,12 +109,13 @@ impl ReplicaState {
         arrival: Nanos,
         deadline: Instant,
     ) -> Result<Q::Output, Interrupted> {
-        let mut levels = Levels::new(query.scope(), &upstream.layout);
+        let mut levels = Levels::on(query.scope(), upstream);
         let found = self.positions.applied.get();
         let mut since = Arrival::At(arrival);
-        let mut fetch: Option<FetchId> = None;
+        let mut fetch: Option<Park<'_>> = None;
         let mut words_max = upstream.speculative_words_max();
         loop {
+            let indexed = upstream.pipeline.unapplied.end();
             let view = self.log.view(query).await;
             let blocked = match self.attempt(upstream, view, &mut levels, since) {
                 Ok(response) => {
@@ -135,22 +137,32 @@ impl ReplicaState {
                     Arrival::Before { fetch, is_first, .. } => (fetch, is_first),
                     _ => (self.next_fetch(), false),
                 };
-                let (id, is_first) = upstream.queue.request(levels.words(view.shard_bounds()), words_max);
-                (fetch, words_max) = (Some(id), FETCH_WORDS_MAX);
-                since = Arrival::Before { at: arrival, fetch: number, is_first: is_first || was_first };
+                let words = levels.words(view.shard_bounds());
+                let joined = upstream.queue.join(words, words_max, deadline).await;
+                since =
+                    Arrival::Before { at: arrival, fetch: number, is_first: joined.is_first || was_first };
+                fetch = Some(joined);
+                words_max = FETCH_WORDS_MAX;
             }
-            let span =
-                fetch.map_or_else(tracing::Span::none, |_| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
-            let parked = upstream.queue.park(fetch, deadline).instrument(span);
-            match levels.awaited() {
-                None => parked.await?,
-                Some(lsn) => tokio::select! {
-                    biased;
-                    () = self.reaches(lsn) => continue,
-                    fetched = parked => fetched?,
-                },
+            let is_fetching = fetch.is_some();
+            let mut parked = fetch.take().unwrap_or_else(|| upstream.queue.park(deadline));
+            let span = is_fetching.then(|| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
+            let fetched = (&mut parked).instrument(span.unwrap_or_else(tracing::Span::none));
+            let Some(lsn) = levels.awaited() else {
+                fetched.await?;
+                continue;
+            };
+            let may_be_indexed = indexed < lsn && is_far_ahead(lsn, self.positions.applied.get());
+            tokio::select! {
+                biased;
+                () = self.reaches(lsn) => {}
+                () = upstream.pipeline.unapplied.reaches(lsn), if may_be_indexed => {}
+                fetched = fetched => {
+                    fetched?;
+                    continue;
+                }
             }
-            fetch = None;
+            fetch = is_fetching.then_some(parked);
         }
     }
 
