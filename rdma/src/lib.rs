@@ -234,6 +234,10 @@ pub trait Link: Send + Sync {
         Ok(true)
     }
 
+    /// Lets a tcp link's socket hold only about this many bytes that it has not yet sent. Later posts wait behind them.
+    #[doc(hidden)]
+    fn limit_unsent_bytes(&self, _bytes: u32) {}
+
     /// Whether the link has finished reading the source of this transfer and of all earlier ones. Only verbs
     /// reads a source after [`transfer`](Link::transfer) has returned. Does not wait.
     ///

@@ -245,6 +245,11 @@ impl Link for TcpLink {
         self.shared.flush()
     }
 
+    fn limit_unsent_bytes(&self, bytes: u32) {
+        // Without the limit, the link still works.
+        let _ = SockRef::from(self.shared.out.socket()).set_tcp_notsent_lowat(bytes);
+    }
+
     fn stats(&self) -> LinkStats {
         LinkStats {
             sends: self.shared.sends.load(Ordering::Relaxed),

@@ -58,6 +58,7 @@
 //! | `reclaim`, on demand | Returns freed memory to the system. | A timer; it ends when done |
 //! | `log-writer`, `traces` | Write to stderr; export traces. | Their queues |
 
+mod ablations;
 mod config;
 mod write;
 mod replication;
@@ -395,6 +396,9 @@ fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, 
     let on_flushed = move |_| {
         let (began, _) = std::mem::replace(&mut *began.lock(), (Instant::now(), Span::none()));
         committer.stages.flush.record_since(began);
+        if ablations::ships_after_flush() {
+            committer.replicas.schedule.appended();
+        }
         committer.advance();
     };
     let on_failed = |error| {

@@ -27,7 +27,7 @@ static struct {
     _Atomic int64_t history_hangs;
     _Atomic int64_t tick_ns;        // of the monotonic clock; 0: unchanged
     _Atomic int64_t state_hangs;
-    _Atomic int64_t flush_delay_s;
+    _Atomic int64_t flush_delay_ns;
 } *faults;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
@@ -72,8 +72,9 @@ static void on_disk(int signal, siginfo_t *info, void *interrupted) {
     int before = errno;
     int is_log = !is_state(ARGUMENT(context, 0));
     while (is_log ? faults->disk_hangs : faults->state_hangs) nanosleep(&(struct timespec){.tv_nsec = 1000000}, NULL);
-    if (info->si_syscall == SYS_fdatasync && faults->flush_delay_s)
-        nanosleep(&(struct timespec){.tv_sec = faults->flush_delay_s}, NULL);
+    int64_t delay_ns = faults->flush_delay_ns;
+    if (info->si_syscall == SYS_fdatasync && delay_ns)
+        nanosleep(&(struct timespec){.tv_sec = delay_ns / 1000000000, .tv_nsec = delay_ns % 1000000000}, NULL);
     if (is_log && info->si_syscall == SYS_fdatasync && faults->flushes_to_fail > 0) {
         faults->flushes_to_fail--;
         RESULT(context) = -EIO;

@@ -77,7 +77,11 @@ impl FaultyHost {
 
     /// Delays each `fdatasync`.
     pub fn set_flush_delay_s(&self, seconds: i64) {
-        self.set(6, seconds);
+        self.set_flush_delay_ns(seconds.saturating_mul(1_000_000_000));
+    }
+
+    pub(crate) fn set_flush_delay_ns(&self, ns: i64) {
+        self.set(6, ns);
     }
 
     /// Makes the next `fdatasync` fail. Later ones succeed.

@@ -30,6 +30,7 @@
 mod cli;
 mod clients;
 mod cluster;
+mod disk;
 mod entries;
 mod files;
 pub mod flags;
@@ -43,6 +44,7 @@ pub mod threads;
 pub use self::cli::{Args, Cli, cli, cli_at};
 pub use self::clients::{connect_sql, exchange, options_at, reader_at};
 pub use self::cluster::{ClusterExt, until_new_rw};
+pub use self::disk::delay_flushes;
 pub use self::entries::{
     append_after, append_numbered, append_to, assert_head, committed, head_seqno, scan_data, seqno, shard,
 };

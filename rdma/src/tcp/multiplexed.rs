@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_security::Wire;
 use parking_lot::Mutex;
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
@@ -22,6 +23,8 @@ use crate::{Access, Export, Link};
 
 /// After it has received more than this in one call, a link lets the others take a turn.
 const TURN_BYTES: usize = 4096;
+/// Linux's `TC_PRIO_INTERACTIVE`, the highest priority that needs no privilege.
+const RESPONSE_PRIORITY: u32 = 6;
 
 /// Like [`link`](super::link), but a task on `runtime` executes the peer's frames, and the link ends with that runtime.
 ///
@@ -39,6 +42,8 @@ pub fn multiplexed_link(
     let mut shared = open(out, agent, exports, silence_max)?;
     shared.out.socket().set_nonblocking(true)?;
     shared.agent.socket().set_nonblocking(true)?;
+    // S8: responses overtake bulk writes in this host's network queue. Without the priority, the link still works.
+    let _ = SockRef::from(shared.agent.socket()).set_priority(RESPONSE_PRIORITY);
     shared.backlog = Some(Mutex::default());
     shared.peer.retain(|extent| extent.access == Access::Write);
     let mut link = TcpLink::new(shared);

@@ -8,6 +8,7 @@
 
 mod feed;
 mod lease_relay;
+mod queue_limit;
 mod state;
 mod task;
 pub(crate) mod threads;

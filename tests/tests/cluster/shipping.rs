@@ -1,5 +1,6 @@
 //! Log shipping to an RO that stalls while the RW's ring buffer wraps around.
 
+mod lagging;
 mod many_replicas;
 
 use bytes::Bytes;

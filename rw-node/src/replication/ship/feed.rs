@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::{log, region};
@@ -15,7 +16,9 @@ use headwater_rdma::{LinkError, Post, Source, Transfer, TransferId, Transport};
 use headwater_wal::{SegmentReader, Wal};
 use tracing::warn;
 
+use super::queue_limit::QueueLimit;
 use super::{LOG_TARGET, ShipError, Shipper};
+use crate::ablations::ships_after_flush;
 use crate::replication::replicas::Replica;
 
 /// The largest shipment over shm and verbs. With its control words, it fits into one chain of work requests.
@@ -51,12 +54,16 @@ pub(super) struct Feed {
     unvalidated: VecDeque<(Lsn, TransferId)>,
     segments: SegmentReader,
     buffer: Vec<u64>,
+    queue_limit: QueueLimit,
+    /// The limit that the link's socket has; 0 before the first.
+    unsent_bytes_max: u64,
 }
 
 impl Feed {
-    pub(super) fn new(start: Lsn) -> Feed {
+    pub(super) fn new(start: Lsn, heartbeat: Duration) -> Feed {
         let (unvalidated, segments, buffer) = Default::default();
-        Feed { next: start, tail: start, unvalidated, segments, buffer }
+        let queue_limit = QueueLimit::new(heartbeat, Instant::now());
+        Feed { next: start, tail: start, unvalidated, segments, buffer, queue_limit, unsent_bytes_max: 0 }
     }
 
     /// The end of what the RO has been sent, once `chunk` is posted. It never decreases.
@@ -80,14 +87,14 @@ impl Feed {
         &mut self,
         shipper: &'a Shipper,
         received: Lsn,
+        now: Instant,
     ) -> Result<Option<Chunk<'a>>, ShipError> {
-        let Shipper { wal, replica, is_embedded, .. } = shipper;
+        let Shipper { wal, replica, .. } = shipper;
         self.validate(wal, replica, received)?;
         let (ring, from) = (wal.ring(), wal.history().next_start(self.next));
-        let log_end = wal.history().end_of_epoch_at(from).unwrap_or_else(|| wal.appended());
-        let is_ro_on_tcp = replica.link.transport() == Transport::Tcp && !is_embedded;
-        let bytes_max = if is_ro_on_tcp { TCP_CHUNK_BYTES } else { CHUNK_BYTES };
-        let end = log_end.min(from.advance(bytes_max));
+        let shippable = || if ships_after_flush() { wal.flushed().max(from) } else { wal.appended() };
+        let log_end = wal.history().end_of_epoch_at(from).unwrap_or_else(shippable);
+        let end = log_end.min(from.advance(self.limit_queue(shipper, now)));
         // The RO cannot have received more than it was sent.
         let mut words = chunk_words(from, end, received.min(self.tail.max(from)), ring.bytes());
         if words == 0 {
@@ -112,6 +119,18 @@ impl Feed {
         Ok(Some(Chunk { from, words, source }))
     }
 
+    /// Limits the unsent bytes of a tcp link (S8). Returns the size of the largest shipment now.
+    fn limit_queue(&mut self, Shipper { replica, is_embedded, .. }: &Shipper, now: Instant) -> u64 {
+        if replica.link.transport() != Transport::Tcp {
+            return CHUNK_BYTES;
+        }
+        let bytes = self.queue_limit.bytes(now);
+        if std::mem::replace(&mut self.unsent_bytes_max, bytes) != bytes {
+            replica.link.limit_unsent_bytes(bytes as u32);
+        }
+        bytes.min(if *is_embedded { CHUNK_BYTES } else { TCP_CHUNK_BYTES })
+    }
+
     /// Posts `chunk`, then the `control` writes that announce it (S1), and the doorbell, as one batch.
     pub(super) fn post(
         &mut self,
@@ -122,6 +141,7 @@ impl Feed {
     ) -> Result<(), ShipError> {
         let Chunk { from, words, .. } = chunk;
         (self.next, self.tail) = (from.advance(words as u64 * 8), self.tail_after(Some(&chunk)));
+        self.queue_limit.posted(words as u64 * 8);
         replica.shipped.store(self.tail.get(), Ordering::Relaxed);
         let at_word = log::RING + (from.get() % wal.ring().bytes() / 8) as usize;
         let link = &replica.link;

@@ -44,9 +44,9 @@ pub(super) struct ShipState {
 }
 
 impl ShipState {
-    pub(super) fn new(start: Lsn) -> ShipState {
+    pub(super) fn new(start: Lsn, heartbeat: Duration) -> ShipState {
         ShipState {
-            feed: Feed::new(start),
+            feed: Feed::new(start, heartbeat),
             read_lease: LeaseRelay::default(),
             positions: [Lsn::ZERO; progress::POSITIONS],
             clock: 0,
@@ -138,7 +138,7 @@ impl ShipState {
         let demand = replica.word(progress::DEMAND);
         let is_demanded = std::mem::replace(&mut self.demand, demand) != demand;
         let appended = wal.appended();
-        let chunk = self.feed.next_chunk(shipper, received)?;
+        let chunk = self.feed.next_chunk(shipper, received, began)?;
         let (has_chunk, tail) = (chunk.is_some(), self.feed.tail_after(chunk.as_ref()));
 
         let closing = shipper.closing.is_stopped();

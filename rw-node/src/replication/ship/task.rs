@@ -56,7 +56,8 @@ impl ShipTask {
         } else {
             info!(target: LOG_TARGET, ro = %name, %transport, from = %start, %why, "RO attached");
         }
-        ShipTask { shipper, state: ShipState::new(start), is_awaited: None, _resources: Box::new(resources) }
+        let state = ShipState::new(start, shipper.heartbeat);
+        ShipTask { shipper, state, is_awaited: None, _resources: Box::new(resources) }
     }
 
     pub(super) fn replica(&self) -> &Arc<Replica> {

@@ -23,7 +23,7 @@ async fn non_voter(cluster: &Cluster, name: &str, transport: &str, flags: &[(&'s
     ro
 }
 
-async fn head(ro: &Node, name: &str, level: Consistency) -> Option<u64> {
+pub(super) async fn head(ro: &Node, name: &str, level: Consistency) -> Option<u64> {
     let head = ro.direct().await.head(&shard(name), level, PATIENCE).await.unwrap();
     head.entry.map(|entry| entry.seqno.get())
 }
