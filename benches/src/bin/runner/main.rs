@@ -9,6 +9,7 @@ mod embedded;
 mod engine;
 mod in_process;
 mod machine;
+mod network;
 mod pipeline;
 mod plot;
 mod process;

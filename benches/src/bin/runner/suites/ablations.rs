@@ -1,11 +1,16 @@
-//! The benefit of each optimization of strong reads on an RO.
+//! The benefit of each optimization of strong reads on an RO, and of shipping during the flush.
 
+mod lag;
+mod shipping;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::clients::{Clients, lasting};
 use crate::engine::{Run, case, seconds};
+use crate::network::PrivateNetwork;
 use crate::report::{self, Column, Column::*, LOAD, Table};
 use crate::results::{Figure, Figure::*, READ_RATE, merged};
 use crate::servers::{Product, Servers, Setup, headwater};
@@ -13,7 +18,7 @@ use crate::targets::{Target, at_least};
 use crate::workload::*;
 use crate::{Result, raw};
 
-/// Measures the benefit of each optimization of strong reads on an RO, by disabling it.
+/// Measures the benefit of each optimization of strong reads and of log shipping, by disabling it.
 #[derive(clap::Args)]
 #[command(after_help = "The header of scripts/ablations describes the variants and the columns.")]
 pub(crate) struct Args {
@@ -26,6 +31,23 @@ pub(crate) struct Args {
     /// Seconds per contender and workload in each round [default: 3, with --quick 0.7]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
+    /// Run this part instead of the variants of strong reads
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+    /// Directory to write the part's SVG plot to
+    #[arg(long, value_name = "DIR", requires = "only")]
+    plots: Option<PathBuf>,
+    /// Set by the runner itself, when it runs in a private network
+    #[arg(long, hide = true)]
+    guest: bool,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Part {
+    /// Reads of unchanged shards on an RO that lags
+    Lag,
+    /// Commits with `flushed 1`, shipped during or after the RW's flush
+    Shipping,
 }
 
 /// A name, and what `ro-node-ablations` leaves out.
@@ -74,6 +96,27 @@ const TARGETS: &[Target] = &[
 pub(crate) fn main(args: &Args) -> Result {
     let rounds = args.rounds.unwrap_or(if args.quick { 3 } else { 5 });
     let duration = args.seconds.unwrap_or(Duration::from_millis(if args.quick { 700 } else { 3000 }));
+    let Some(part) = args.only else { return variants(rounds, duration) };
+    report::create_plot_dir(args.plots.as_deref())?;
+    let run = || Run::new("target/ablations.jsonl", raw::plain);
+    let (file, svg) = match part {
+        Part::Lag => {
+            let network = PrivateNetwork::enter(args.guest)?;
+            let results =
+                run()?.execute(None, async |run| lag::measure(run, &network, rounds, duration).await)?;
+            report::print(&results, lag::TABLES, lag::TARGETS)?;
+            ("lagging-ro.svg", lag::svg(&results)?)
+        }
+        Part::Shipping => {
+            let results = run()?.execute(None, async |run| shipping::measure(run, rounds, duration).await)?;
+            report::print(&results, shipping::TABLES, &[])?;
+            ("parallel-shipping.svg", shipping::svg(&results)?)
+        }
+    };
+    args.plots.iter().try_for_each(|dir| Ok(std::fs::write(dir.join(file), &svg)?))
+}
+
+fn variants(rounds: usize, duration: Duration) -> Result {
     let mut cases = Vec::new();
     let mut add = |scenario: &str, load, background, transport, (name, left_out, access): Variant, slots| {
         let job = (transport, left_out, slots, Load { access, ..load }, background);

@@ -3,6 +3,7 @@
 mod batches;
 mod links;
 mod overload;
+mod ramp;
 mod replicas;
 mod series;
 mod shipping;
@@ -30,7 +31,7 @@ pub(crate) struct Args {
     #[arg(long)]
     quick: bool,
     /// Run only the parts whose name contains WORD: overload, shipping, batches, growth of shards, entries, ros,
-    /// clients or data, links, replicas
+    /// clients or data, links, replicas; ramp runs only if it is named
     #[arg(long, value_name = "WORD", default_value = "")]
     only: String,
     /// File for the raw results, one JSON object per line; it is overwritten
@@ -47,6 +48,7 @@ pub(crate) struct Args {
 const TABLES: &[Table] = &[
     Table("Overload", "overload", &[overload::COLUMNS]),
     Table("Overload, by offered load / peak", "overload step", &[overload::STEP_COLUMNS]),
+    Table("Ramp", "ramp.*", &[ramp::COLUMNS]),
     Table("Shipping", "shipping", &[shipping::COLUMNS]),
     Table("Batches", "batches", &[batches::COLUMNS]),
     Table("Scaling", "shards|entries|ros|clients|data", &[series::COLUMNS]),
@@ -72,6 +74,9 @@ pub(crate) fn main(Args { quick, only, raw, plots, baseline }: &Args) -> Result 
         if "overload".contains(only) {
             overload::measure(run, *quick).await?;
         }
+        if only == "ramp" {
+            ramp::measure(run, *quick).await?;
+        }
         if "shipping".contains(only) {
             shipping::measure(run, *quick).await?;
         }
@@ -85,6 +90,9 @@ pub(crate) fn main(Args { quick, only, raw, plots, baseline }: &Args) -> Result 
         if "links".contains(only) { links::measure(run, *quick).await } else { Ok(()) }
     })?;
     if let Some(dir) = plots {
+        if let Some(svg) = ramp::svg(&results)? {
+            std::fs::write(dir.join("ramp.svg"), svg)?;
+        }
         for (name, what) in series::SERIES.iter().flat_map(|(name, ..)| [(name, "cas"), (name, "heads")]) {
             report::chart(&results, name, what, 1, &dir.join(format!("growth-{name}-{what}.svg")))?;
         }

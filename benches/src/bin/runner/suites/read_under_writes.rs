@@ -15,7 +15,7 @@ use super::ablations::DEFAULT_SLOTS;
 use crate::clients::{Clients, lasting, new_shards, without_errors};
 use crate::engine::{Run, case, seconds, selects};
 use crate::pipeline::{Pipeline, Protocol};
-use crate::plot::{self, Axis, Series};
+use crate::plot::{self, Axis, Panel, Series};
 use crate::report::{self, Column, LOAD, SERVED, Table};
 use crate::results::{Figure::Ratio, *};
 use crate::servers::{Product, READ_LEASE, Servers, Setup, headwater, postgresql};
@@ -195,6 +195,6 @@ fn svg(results: &Results) -> Result<String> {
         });
         Series { label, color, width, points }
     });
-    let x = Axis { title: "writes per second (log scales)", label: f64::to_string };
-    plot::svg(["Read latency, p50, 16 clients", "p99"], &x, &series)
+    let x = Axis::Numbers { title: "writes per second (log scales)", label: f64::to_string };
+    plot::svg(["Read latency, p50, 16 clients", "p99"].map(Panel::of_times), &x, &series)
 }

@@ -6,7 +6,6 @@ mod elections;
 mod fabric;
 mod failover;
 mod many_clients;
-mod network;
 mod overload;
 mod restarts;
 mod resume;
@@ -19,9 +18,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use self::elections::{WITH_ETCD, WITHOUT_ETCD};
-use self::network::PrivateNetwork;
 pub(crate) use self::restarts::restart;
 use crate::engine::{Run, seconds};
+use crate::network::PrivateNetwork;
 use crate::report::{self, Column, Column::*, Table};
 use crate::results::{Figure::*, MIB, Row, WRITE_RATE};
 use crate::servers::programs_dir;

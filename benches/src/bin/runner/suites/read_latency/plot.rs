@@ -3,7 +3,7 @@
 use plotters::style::RGBColor;
 
 use super::matrix::{Contender, name};
-use crate::plot::{self, Axis, Series};
+use crate::plot::{self, Axis, Panel, Series};
 use crate::results::{READ_P50, Results, WRITE_P50};
 use crate::{Result, raw};
 
@@ -55,7 +55,11 @@ pub(crate) fn svg(results: &Results) -> Result<Option<String>> {
         width,
         points: [reads, writes],
     });
-    let x = Axis { title: "measured round trip to the primary (log scales)", label: plot::time };
-    plot::svg(["Read latency, p50, one client", "Concurrent writes, p50"], &x, &Vec::from_iter(series))
-        .map(Some)
+    let x = Axis::Numbers { title: "measured round trip to the primary (log scales)", label: plot::time };
+    plot::svg(
+        ["Read latency, p50, one client", "Concurrent writes, p50"].map(Panel::of_times),
+        &x,
+        &Vec::from_iter(series),
+    )
+    .map(Some)
 }

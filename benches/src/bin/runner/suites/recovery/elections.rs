@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::applications::{Application, addresses};
 use super::failover::{launch_as_configured, logs};
-use super::network::PrivateNetwork;
 use crate::Result;
 use crate::engine::{Run, case};
+use crate::network::PrivateNetwork;
 use crate::servers::cluster;
 
 pub(super) const WITHOUT_ETCD: &str = "without etcd";

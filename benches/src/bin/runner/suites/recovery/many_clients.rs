@@ -25,9 +25,9 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::failover::logs;
-use super::network::PrivateNetwork;
 use crate::Result;
 use crate::engine::{Run, case, runtime};
+use crate::network::PrivateNetwork;
 use crate::servers::cluster;
 
 pub(super) const SCENARIO: &str = "many clients";
@@ -132,9 +132,15 @@ async fn keep_calling(client: Client, index: usize, calls: Arc<Calls>) {
     loop {
         ticks.tick().await;
         let began = Instant::now();
-        let has_failed = client.append(&shard, "entry".into()).await.is_err()
-            || client.head(&shard, Consistency::Strong).await.is_err();
-        calls.errors.fetch_add(has_failed.into(), Relaxed);
+        let call = async {
+            client.append(&shard, "entry".into()).await?;
+            client.head(&shard, Consistency::Strong).await
+        };
+        if let Err(error) = call.await
+            && calls.errors.fetch_add(1, Relaxed) == 0
+        {
+            eprintln!("{SCENARIO}: the first failed call: {error}");
+        }
         calls.longest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
     }
 }

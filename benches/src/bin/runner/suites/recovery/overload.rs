@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use super::applications::{Application, addresses};
 use super::elections::voters;
 use super::failover::{launch_as_configured, logs};
-use super::network::PrivateNetwork;
 use crate::Result;
 use crate::engine::Run;
+use crate::network::PrivateNetwork;
 use crate::results::Sample;
 
 const LOSS_PERCENT: u8 = 1;

@@ -18,11 +18,11 @@ const RW_ADDRESS: &str = "10.0.0.1";
 const OWN_ADDRESS: &str = "10.0.0.2";
 
 /// Proves that this process has a network namespace of its own.
-pub(super) struct PrivateNetwork(());
+pub(crate) struct PrivateNetwork(());
 
 impl PrivateNetwork {
     /// Unless `is_entered`, restarts this program with `--guest` in a new namespace.
-    pub(super) fn enter(is_entered: bool) -> Result<PrivateNetwork> {
+    pub(crate) fn enter(is_entered: bool) -> Result<PrivateNetwork> {
         if !is_entered {
             restart_in_new_network()?;
         }
@@ -33,19 +33,19 @@ impl PrivateNetwork {
     }
 
     /// Drops this share of all packets, at random.
-    pub(super) fn lose_packets(&self, percent: u8) -> Result {
+    pub(crate) fn lose_packets(&self, percent: u8) -> Result {
         run(&drop_rule("input", &format!("numgen random mod 100 '<' {percent} counter"))).map(drop)
     }
 
     /// The number of packets that [`PrivateNetwork::lose_packets`] has dropped.
-    pub(super) fn lost_packets(&self) -> Result<u64> {
+    pub(crate) fn lost_packets(&self) -> Result<u64> {
         let rules = run("nft list ruleset")?;
         let count = rules.split_whitespace().skip_while(|&word| word != "packets").nth(1);
         Ok(count.ok_or("no rule counts packets")?.parse()?)
     }
 
     /// The number of TCP connections that have been accepted in this network.
-    pub(super) fn accepted_connections(&self) -> Result<u64> {
+    pub(crate) fn accepted_connections(&self) -> Result<u64> {
         let counters = fs::read_to_string("/proc/net/snmp")?;
         let mut rows = counters.lines().filter_map(|line| Some(line.strip_prefix("Tcp: ")?.split(' ')));
         let mut columns = rows.next().into_iter().flatten().zip(rows.next().into_iter().flatten());
@@ -54,7 +54,7 @@ impl PrivateNetwork {
     }
 
     /// Moves the RW of a cluster that is not launched yet to a host of its own.
-    pub(super) fn separate_rw(&self, mut cluster: Headwater) -> Result<(RwHost, Headwater)> {
+    pub(crate) fn separate_rw(&self, mut cluster: Headwater) -> Result<(RwHost, Headwater)> {
         let mut command = Command::new("unshare");
         command.args(["--net", "sh", "-c", "echo && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut host = RwHost { dir: tempfile::tempdir()?, process: command.spawn()? };
@@ -82,7 +82,7 @@ impl PrivateNetwork {
 }
 
 /// A further network namespace behind a virtual cable.
-pub(super) struct RwHost {
+pub(crate) struct RwHost {
     dir: TempDir,
     /// Keeps the namespace alive.
     process: Child,
@@ -90,9 +90,21 @@ pub(super) struct RwHost {
 
 impl RwHost {
     /// Silently drops every packet to and from the host.
-    pub(super) fn cut_off(&self) -> Result {
+    pub(crate) fn cut_off(&self) -> Result {
         let rules = ["input", "output"].map(|hook| format!("{} {}", self.enter(), drop_rule(hook, "")));
         run(&rules.join("\n")).map(drop)
+    }
+
+    /// Limits what the host sends. Its connections share one queue with the given `tc` discipline, and use Linux's
+    /// default congestion control, which fills that queue.
+    pub(crate) fn limit_bandwidth(&self, mbit_per_s: u32, queue: &str) -> Result {
+        let enter = self.enter();
+        run(&format!(
+            "{enter} ip route add {OWN_ADDRESS} dev to-ros congctl cubic
+             {enter} tc qdisc add dev to-ros root handle 1: tbf rate {mbit_per_s}mbit burst 4k latency 50ms
+             {enter} tc qdisc add dev to-ros parent 1:1 {queue}"
+        ))
+        .map(drop)
     }
 
     fn enter(&self) -> String {
