@@ -87,7 +87,22 @@ const HISTORY_CHANGED: &str = "history changed under the watch";
 /// Marks the [`ClientError::NotHeadwater`] for a request that the node's protocol version lacks.
 const OLD_PROTOCOL: &str = "is too old for this request";
 
+/// Marks the [`ClientError::NotHeadwater`] for a node whose cluster is not the client's.
+pub(crate) const OTHER_CLUSTER: &str = "belongs to another cluster";
+
 impl ClientError {
+    pub(crate) fn is_other_cluster(&self) -> bool {
+        matches!(self, ClientError::NotHeadwater { why, .. } if why.starts_with(OTHER_CLUSTER))
+    }
+
+    pub(crate) fn cluster_replaced(address: &str) -> ClientError {
+        let why = format!(
+            "{HISTORY_CHANGED}: it {OTHER_CLUSTER}, as after a restore, and no node of the view's cluster responds. \
+             Open the view with a new client"
+        );
+        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+    }
+
     pub(crate) fn old_protocol(address: &str, version: u16) -> ClientError {
         let why = format!("{OLD_PROTOCOL}: it only supports protocol version {version}; upgrade that node");
         ClientError::NotHeadwater { address: address.into(), why }

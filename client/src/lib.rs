@@ -62,6 +62,8 @@ mod upgrade_format;
 mod confirm_clock;
 mod erase;
 mod view;
+#[doc(hidden)]
+pub mod internal;
 mod watch;
 
 #[cfg(test)]

@@ -56,10 +56,16 @@ pub enum ViewError {
     /// Entries are missing, and the state does not [skip gaps](ViewState::skips_gaps).
     #[error("{0}; discard the view's state to rebuild it from the remaining entries")]
     Gap(FeedGap),
+    /// Each build has missed a deletion, because its tombstone had expired.
+    #[error(
+        "the view cannot be built: tombstones expire before it reaches their deletions; raise the `tombstone-age` of the \
+         retention policy above the duration of a build"
+    )]
+    BuildTooSlow,
     /// A method of the state has failed.
     #[error("the view's state has failed: {0}")]
     State(Arc<dyn std::error::Error + Send + Sync>),
-    /// The cluster has refused the view, or was unavailable while it opened.
+    /// The cluster has refused the view, was unavailable while it opened, or [was replaced](ClientError::is_history_changed).
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The view was closed, or its runtime has shut down.

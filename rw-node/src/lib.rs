@@ -65,6 +65,7 @@ mod replication;
 mod membership;
 mod lease;
 mod retention;
+mod erasure;
 mod storage;
 mod service;
 mod final_state;
@@ -265,6 +266,7 @@ fn serve_epoch(
         storage,
         retention: retention::progress::Progress::new(config.retention_every.is_none()),
         timekeeper,
+        producers: erasure::ProducerSearch::new(host.runtime.handle().clone()),
         handover: Mutex::default(),
         next_commit: Default::default(),
     });

@@ -2,6 +2,7 @@
 
 mod clock;
 mod observed;
+mod review;
 mod pass;
 pub(crate) mod progress;
 pub(crate) mod timekeeper;
@@ -13,7 +14,6 @@ use std::time::{Duration, Instant};
 use futures_util::future::join3;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
-use headwater_protocol::clock::Misdated;
 use headwater_shard_log::Whole;
 use tokio::time::{sleep, timeout};
 
@@ -27,34 +27,6 @@ const GRACE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// What a pass depends on, apart from the wall clock.
-#[derive(PartialEq)]
-enum Inputs {
-    Dated {
-        settled: Lsn,
-        misdated: Vec<Misdated>,
-    },
-    /// `aged` has the LSN up to which the log exceeds each age limit.
-    Observed {
-        settled: Lsn,
-        aged: Vec<Lsn>,
-    },
-}
-
-impl Inputs {
-    fn new(policies: &Policies, ages: &Ages, settled: Lsn) -> Inputs {
-        match ages {
-            Ages::Dated(time) => Inputs::Dated { settled, misdated: time.misdated.clone() },
-            Ages::Observed(marks) => {
-                let limits =
-                    policies.all().iter().flat_map(|policy| [policy.max_age_ms, policy.tombstone_age_ms]);
-                let aged = limits.flatten().map(|age_ms| observed::older_than(marks, age_ms)).collect();
-                Inputs::Observed { settled, aged }
-            }
-        }
-    }
-}
-
 /// Runs until it is aborted.
 pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>) {
     join3(enforce(&rw, every), timekeeper::run(&rw), crate::storage::advance_log(&rw)).await;
@@ -64,9 +36,7 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
     let (committer, progress) = (&rw.committer, &rw.retention);
     // The writer signals policy changes, because watching the policies' shard would add a lookup to every write.
     let mut changes = committer.writer.policies_changed.subscribe();
-    // The last pass's inputs and `valid_until_ms`. Passes are skipped until the inputs change or that time has come.
-    let mut inputs = None;
-    let mut valid_until_ms = 0;
+    let mut reviewed = None;
     let mut has_compared = false;
     loop {
         let changed = *changes.borrow_and_update();
@@ -75,7 +45,8 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
             changes.changed().await.expect("this task keeps the writer alive");
             continue;
         };
-        let (settled, grace, mut pause) = (committer.visible().get(), every.min(GRACE), every);
+        let settled = committer.visible().get();
+        let grace = every.min(GRACE);
         sleep(grace).await;
         // T5: the members can object to the clock before the first entry expires by it.
         if policies.has_age_limit() && !has_compared {
@@ -83,19 +54,13 @@ async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
         }
         has_compared = policies.has_age_limit();
         let ages = if has_compared { timekeeper::ages(rw) } else { Ages::Observed(Vec::new()) };
-        let previous = inputs.replace(Inputs::new(&policies, &ages, settled));
-        if inputs != previous || ages.now_ms() >= valid_until_ms {
-            *progress.began.lock() = Some(Instant::now());
-            let pass = Pass::run(rw, ages, settled).await;
-            *progress.began.lock() = None;
-            valid_until_ms = if pass.error.is_none() { pass.valid_until_ms } else { 0 };
-            pause = if pass.has_backlog {
-                grace
-            } else {
-                every.max((pass.searched * PAUSE_FACTOR).min(PAUSE_MAX))
-            };
-            progress.set_error(pass.error);
-        }
+        *progress.began.lock() = Some(Instant::now());
+        let pass = Pass::run(rw, ages, settled, reviewed).await;
+        *progress.began.lock() = None;
+        reviewed = pass.reviewed;
+        let pause =
+            if pass.has_backlog { grace } else { every.max((pass.searched * PAUSE_FACTOR).min(PAUSE_MAX)) };
+        progress.set_error(pass.error);
         progress.status.lock().passes += 1;
         let _ = timeout(pause - grace, changes.changed()).await;
     }

@@ -29,6 +29,7 @@ use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
+use crate::erasure::ProducerSearch;
 use crate::lease::leader::{Fence, guarded};
 use crate::replication::attach::{Attacher, Stream};
 use crate::retention::progress::Progress;
@@ -58,6 +59,7 @@ pub(crate) struct Rw {
     pub(crate) archive: Option<Arc<Archiver>>,
     pub(crate) retention: Progress,
     pub(crate) timekeeper: Timekeeper,
+    pub(crate) producers: ProducerSearch,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
     /// The commit mode for which this RW is ending its epoch (F21).
@@ -210,6 +212,7 @@ impl Rw {
             erasure.archive_pending =
                 self.archive.as_ref().is_some_and(|archiver| !archiver.is_prunable(erasure.lsn));
             erasure.error = self.committer.advance_error.lock().clone().filter(|_| erasure.log_pending);
+            self.producers.report(&self.committer.log, erasure);
         }
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());

@@ -58,7 +58,7 @@ class GapError(HeadwaterError):
 
 
 class HistoryChangedError(HeadwaterError):
-    """The cluster has lost changes that a feed or watch delivered. Rebuild what depends on them."""
+    """The cluster has lost changes that a feed, watch or view delivered. Rebuild what depends on them."""
 
 
 class ViewError(HeadwaterError):

@@ -4,32 +4,25 @@ from __future__ import annotations
 
 import fcntl
 import os
-import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any
-from weakref import WeakSet
 
 from ._errors import InvalidArgumentError, ViewError
+from ._snapshots import Snapshots, end
 from ._types import Batch, Change
 
 # Some builds of Python lack it, and the rest of the package works there.
 with suppress(ImportError):
     import sqlite3
 
-    class _Connection(sqlite3.Connection):
-        """It closes with its last reference, because another thread may be using it when the view stops."""
+    from ._snapshots import Connection
 
-        def __del__(self) -> None:
-            with suppress(sqlite3.ProgrammingError):
-                self.close()
-
-
-class _Reader(threading.local):
-    db: sqlite3.Connection | None = None
-    position: str | None = None
+# Each time that SQLite's WAL has grown by this much, new reads pause for up to this time, so that it can be emptied.
+_WAL_BYTES = 32 << 20
+_CHECKPOINT_MS = 250
 
 
 class SQLiteState(ABC):
@@ -44,15 +37,16 @@ class SQLiteState(ABC):
     """Change it to rebuild the view, as when `handle` has changed."""
     skips_gaps: bool = False
     """See `ViewState`."""
+    max_readers: int = 256
+    """The most reads at a time. Each has a connection with two open files. Further reads wait."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         import_module("sqlite3")
         if os.fspath(path) in ("", ":memory:"):
-            raise InvalidArgumentError("a SQLite view needs a file, because each reading thread has its own connection")
+            raise InvalidArgumentError("a SQLite view needs a file, because each read has its own connection")
         self.path = os.path.realpath(path)
         self.__position: str | None = None
-        self.__reader = _Reader()
-        self.__snapshots: WeakSet[sqlite3.Connection] = WeakSet()
+        self.__wal_bytes_max = _WAL_BYTES
 
     @abstractmethod
     def handle(self, db: sqlite3.Connection, change: Change) -> None:
@@ -68,10 +62,8 @@ class SQLiteState(ABC):
         return self.__position
 
     def apply(self, batch: Batch) -> None:
-        # An idle reader's transaction would make SQLite's WAL grow without bound.
-        for reader in self.__snapshots:
-            _end(reader, "ROLLBACK")
-        self.__snapshots.clear()
+        self._snapshots.expire()
+        self.__limit_wal()
         with _committing(self.__writer) as db:
             db.execute("BEGIN IMMEDIATE")
             # V1: a commit in `handle` would store effects without their position.
@@ -87,6 +79,7 @@ class SQLiteState(ABC):
         self.__position = batch.position
 
     def reset(self) -> None:
+        self._snapshots.expire()
         with _committing(self.__writer) as db:
             drops = "".join(f"DROP {kind} IF EXISTS {name};" for kind, name in _tables(db))
             db.executescript(f"BEGIN IMMEDIATE; PRAGMA defer_foreign_keys = ON; {drops} {self.schema}")
@@ -95,13 +88,16 @@ class SQLiteState(ABC):
         self.__position = None
 
     def _open(self, resources: ExitStack) -> None:
+        if self.max_readers < 1:
+            raise InvalidArgumentError("`max_readers` must be at least 1")
         # Closing another descriptor of the database itself would release SQLite's locks.
         lock = os.open(self.path + ".lock", os.O_CREAT | os.O_RDWR, 0o666)
         resources.callback(os.close, lock)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise ViewError(f"another view is using {self.path}; give each its own file") from None
+        except BlockingIOError as error:
+            raise ViewError(f"another view is using {self.path}; give each its own file") from error
+        self._snapshots = Snapshots(self.max_readers, self.__connect, self.__is_current)
         try:
             db = self.__writer = self.__connect()
             resources.callback(self.__close, lock, os.getpid())
@@ -114,33 +110,30 @@ class SQLiteState(ABC):
 
     def __close(self, lock: int, owner: int) -> None:
         if os.getpid() == owner:
-            self.__reader = _Reader()
+            self._snapshots.clear()
             self.__writer.close()
             # A forked child has a copy of the descriptor, which would keep the lock.
             fcntl.flock(lock, fcntl.LOCK_UN)
 
-    def _reader(self) -> sqlite3.Connection:
-        """This thread's connection. No batch may be applied meanwhile."""
-        reader = self.__reader
-        if (db := reader.db) is None or reader.position is not self.__position:
-            # An unfinished cursor of an earlier read keeps its connection in that read's snapshot.
-            if db is None or self.__stored_position(db) != self.__position:
-                db = self.__connect()
-                db.execute("PRAGMA query_only = ON")
-                if self.__stored_position(db) != self.__position:
-                    raise ViewError(f"{self.path} was replaced while its view was open")
-            # It lasts until the next batch, so that queries need no file locks.
-            if not db.in_transaction:
-                db.execute("BEGIN")
-            self.__snapshots.add(db)
-            reader.db, reader.position = db, self.__position
-        return db
+    def __limit_wal(self) -> None:
+        """SQLite reuses its WAL only at a moment without readers, which a busy server never has."""
+        if _file_bytes(self.path + "-wal") <= self.__wal_bytes_max:
+            return
+        db = self.__writer
+        [(busy_ms,)] = _rows(db, "PRAGMA busy_timeout")
+        _rows(db, f"PRAGMA busy_timeout = {_CHECKPOINT_MS}")
+        _rows(db, "PRAGMA wal_checkpoint(TRUNCATE)")
+        _rows(db, f"PRAGMA busy_timeout = {busy_ms}")
+        self.__wal_bytes_max = _file_bytes(self.path + "-wal") + _WAL_BYTES
 
-    def __connect(self) -> sqlite3.Connection:
-        db = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, factory=_Connection)
+    def __is_current(self, db: sqlite3.Connection) -> bool:
+        return self.__stored_position(db) == self.__position
+
+    def __connect(self) -> Connection:
+        db = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, factory=Connection)
         self.configure(db)
         # Setting `autocommit` to False begins a transaction.
-        _end(db, "COMMIT")
+        end(db, "COMMIT")
         return db
 
     def __stored_position(self, db: sqlite3.Connection) -> str | None:
@@ -148,10 +141,11 @@ class SQLiteState(ABC):
         return next((position for (position,) in _rows(db, query, self.schema, self.version)), None)
 
 
-def _end(db: sqlite3.Connection, statement: str) -> None:
-    """Ends any transaction. Depending on `autocommit`, `commit()` and `rollback()` do nothing or begin another."""
-    if db.in_transaction:
-        db.execute(statement)
+def _file_bytes(path: str) -> int:
+    try:
+        return os.stat(path).st_size
+    except FileNotFoundError:
+        return 0
 
 
 @contextmanager
@@ -161,7 +155,7 @@ def _committing(db: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
         yield db
         db.execute("COMMIT")
     finally:
-        _end(db, "ROLLBACK")
+        end(db, "ROLLBACK")
 
 
 def _rows(db: sqlite3.Connection, query: str, *parameters: object) -> list[Any]:

@@ -59,7 +59,7 @@ class Written:
     seqno: int
     lsn: int
     repeated: bool = False
-    """Whether an earlier attempt of `append_once` wrote it."""
+    """Whether an earlier attempt with its request id, or of `append_once`, wrote it."""
 
 
 @dataclass(slots=True)

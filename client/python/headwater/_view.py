@@ -7,8 +7,9 @@ import weakref
 from contextlib import ExitStack, suppress
 from typing import Any, Generic, Protocol, Self, TypeVar
 
-from ._errors import ClosedError, InvalidArgumentError, ViewError
+from ._errors import ClosedError, InvalidArgumentError, UnavailableError, ViewError
 from ._native import AsyncClient, Client, Guard, RawView
+from ._snapshots import Reader, Snapshots
 from ._sqlite import SQLiteState
 from ._types import Batch
 
@@ -40,6 +41,7 @@ class _Applier(threading.Thread):
         self.raw, self.state, self.resources = raw, state, resources
         self.error: BaseException | None = None
         self.owner = os.getpid()
+        self.timeout = raw.timeout()
 
     def run(self) -> None:
         with self.resources, suppress(ClosedError):
@@ -49,6 +51,8 @@ class _Applier(threading.Thread):
             finally:
                 # The next view must not change the state during a read of this one.
                 self.raw.drain()
+                if isinstance(self.state, SQLiteState):
+                    self.state._snapshots.wait_until_idle(self.timeout)
         if os.getpid() != self.owner:
             # Under gevent it survives a fork, but `threading` has forgotten it, and would fail at its end.
             threading.Event().wait()
@@ -72,7 +76,8 @@ class _Applier(threading.Thread):
 class _BaseView:
     def __init__(self, raw: RawView, state: ViewState, resources: ExitStack) -> None:
         self._raw = raw
-        self._reader: Any = state._reader if isinstance(state, SQLiteState) else lambda: state
+        self._state = state
+        self._snapshots = state._snapshots if isinstance(state, SQLiteState) else None
         self._applier = _Applier(raw, state, resources.pop_all())
         self._applier.start()
         weakref.finalize(self, raw.close).atexit = False
@@ -82,13 +87,20 @@ class _BaseView:
             error.__cause__ = self._applier.error
 
 
+def _all_busy(snapshots: Snapshots) -> UnavailableError:
+    return UnavailableError(
+        f"the view's {snapshots.limit} connections stayed in use; end reads sooner, or raise `max_readers`"
+    )
+
+
 class _BaseRead:
-    __slots__ = ("_consistency", "_guard", "_view")
+    __slots__ = ("_consistency", "_guard", "_reader", "_view")
 
     # The view sets these, because a call of `__init__` would slow down each read.
     _view: _BaseView
     _consistency: str
     _guard: Guard | None
+    _reader: Reader | None
 
     @property
     def lsn(self) -> int:
@@ -97,8 +109,22 @@ class _BaseRead:
             raise InvalidArgumentError("a read has an LSN only once its `with` block has begun")
         return self._guard.lsn
 
+    def _begin(self, guard: Guard) -> Any:
+        """The state at the guard's LSN, or None if no connection is free. A snapshot needs no guard once it exists."""
+        self._guard = guard
+        if (snapshots := self._view._snapshots) is None:
+            return self._view._state
+        try:
+            reader = self._reader = self._reader or snapshots.take()
+            return reader and snapshots.begin(reader)
+        finally:
+            guard.release()
+
     def _release(self, _type: object = None, _error: object = None, _traceback: object = None) -> None:
-        if self._guard is not None:
+        if (reader := self._reader) is not None and (snapshots := self._view._snapshots) is not None:
+            self._reader = None
+            snapshots.release(reader)
+        elif self._guard is not None:
             self._guard.release()
 
 
@@ -108,12 +134,18 @@ class Read(_BaseRead, Generic[T]):
     __slots__ = ()
 
     def __enter__(self) -> T:
+        view = self._view
         try:
-            self._guard = self._view._raw.read(self._consistency)
-            state: T = self._view._reader()
+            state: T = self._begin(view._raw.read(self._consistency))
+            if state is None and view._snapshots is not None:
+                try:
+                    self._reader = view._snapshots.wait(view._applier.timeout)
+                except TimeoutError:
+                    raise _all_busy(view._snapshots) from None
+                state = self._begin(view._raw.read(self._consistency))
         except BaseException as error:
             self._release()
-            self._view._explain(error)
+            view._explain(error)
             raise
         return state
 
@@ -126,12 +158,18 @@ class AsyncRead(_BaseRead, Generic[T]):
     __slots__ = ()
 
     async def __aenter__(self) -> T:
+        view = self._view
         try:
-            self._guard = await self._view._raw.read(self._consistency)
-            state: T = self._view._reader()
+            state: T = self._begin(await view._raw.read(self._consistency))
+            if state is None and view._snapshots is not None:
+                try:
+                    self._reader = await view._snapshots.wait_async(view._applier.timeout)
+                except TimeoutError:
+                    raise _all_busy(view._snapshots) from None
+                state = self._begin(await view._raw.read(self._consistency))
         except BaseException as error:
             self._release()
-            self._view._explain(error)
+            view._explain(error)
             raise
         return state
 
@@ -143,9 +181,10 @@ class View(_BaseView, Generic[T]):
     """State that follows a prefix, from `Client.view`. Threads can share it."""
 
     def read(self, *, consistency: str = "strong") -> Read[T]:
-        """A context manager that waits until the state meets the level. Do not nest reads of one view."""
+        """A context manager that waits until the state meets the level. Only SQLite reads may be nested."""
         read: Read[T] = Read()
-        read._view, read._consistency, read._guard = self, consistency, None
+        read._view, read._consistency = self, consistency
+        read._guard = read._reader = None
         return read
 
     def close(self) -> None:
@@ -165,7 +204,8 @@ class AsyncView(_BaseView, Generic[T]):
 
     def read(self, *, consistency: str = "strong") -> AsyncRead[T]:
         read: AsyncRead[T] = AsyncRead()
-        read._view, read._consistency, read._guard = self, consistency, None
+        read._view, read._consistency = self, consistency
+        read._guard = read._reader = None
         return read
 
     async def close(self) -> None:

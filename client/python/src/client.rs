@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_client::internal::{add_entry, begin};
 use headwater_client::{
     self as rust, Bytes, Cas, CommitMode, FeedStart, Lsn, Options, RetentionPolicy, Seqno, ShardName,
 };
+use headwater_protocol::shard_write::Action;
 use pyo3::prelude::*;
 use pyo3::types::{PyTuple, PyType};
 
@@ -291,7 +293,10 @@ impl BaseClient {
 
     /// Adds an entry after the head, or at 0 in a new shard.
     fn append<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok(client.append(&shard.0, data.0).await?) })
+        self.write(
+            py,
+            |client| async move { Ok(add_entry(&client, &shard.0, Action::Append(data.0)).await?) },
+        )
     }
 
     /// Appends at most once for this producer and sequence number, so it is safe to repeat after any error.
@@ -313,17 +318,20 @@ impl BaseClient {
 
     /// Like `append`, but also recreates a deleted shard.
     fn put<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok(client.put(&shard.0, data.0).await?) })
+        self.write(py, |client| async move { Ok(add_entry(&client, &shard.0, Action::Put(data.0)).await?) })
     }
 
     /// Creates a shard with its first entry at `seqno`.
     fn begin<'py>(&self, py: Python<'py>, shard: Name, seqno: Arg<Seqno>, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok((seqno.0, client.begin(&shard.0, seqno.0, data.0).await?)) })
+        self.write(py, |client| async move { Ok(begin(&client, &shard.0, seqno.0, data.0).await?) })
     }
 
     /// Reuses the name of a deleted shard, at the seqno after its last head.
     fn recreate<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok(client.recreate(&shard.0, data.0).await?) })
+        self.write(
+            py,
+            |client| async move { Ok(add_entry(&client, &shard.0, Action::Recreate(data.0)).await?) },
+        )
     }
 
     /// Removes the entries below the seqno `before`, never the head.

@@ -94,6 +94,11 @@ impl RawView {
 
 #[pymethods]
 impl RawView {
+    /// The longest that a read waits, in seconds.
+    fn timeout(&self) -> PyResult<f64> {
+        Ok(view_internal::read_timeout(&self.handle.get()?).as_secs_f64())
+    }
+
     /// Waits until it has caught up.
     fn opened<'py>(&self, py: Python<'py>) -> Object<'py> {
         let view = self.handle.get()?;

@@ -1,5 +1,6 @@
 """A cluster of real node processes on loopback, for tests and benchmarks."""
 
+import json
 import os
 import signal
 import subprocess
@@ -9,6 +10,8 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Self
 
+from headwater import Client
+
 
 def program(name: str) -> Path:
     if "TEST_PROGRAMS" not in os.environ:
@@ -16,8 +19,8 @@ def program(name: str) -> Path:
     return Path(os.environ["TEST_PROGRAMS"], name).resolve()
 
 
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + 60
+def wait_until(condition: Callable[[], object], what: str, seconds: float = 60) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting until {what}")
@@ -75,6 +78,19 @@ class Cluster:
         """Makes the next node the RW."""
         self._rw = (self._rw + 1) % len(self.nodes)
         self.cli("switchover", "--to", f"node-{self._rw}")
+
+    def fail_over(self) -> None:
+        """Kills the RW, waits until another node has been elected, and restarts the former one as an RO."""
+        lost, process = self._rw, self._processes[self._rw]
+        process.kill()
+        process.wait()
+        others = [node for node in self.nodes if node != self.nodes[lost]]
+        with Client.connect(others, timeout=60) as client:
+            client.append("failover", b"")
+        self._start("ro-node", f"node-{lost}", self.nodes[lost], "--rw", others[0], *self._flags)
+        self._processes[lost] = self._processes.pop()
+        nodes = json.loads(self.cli("--json", "status", "--wait", "60s"))["nodes"]
+        [self._rw] = (self.nodes.index(node["address"]) for node in nodes if node["status"]["role"] == "rw")
 
     def frozen_rw(self) -> AbstractContextManager[None]:
         """Suspends the RW, so that writes stay in flight."""

@@ -5,6 +5,7 @@ import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 from local_cluster import Cluster, wait_until
@@ -223,3 +224,70 @@ def test_an_idle_reader_does_not_block_sqlites_checkpoints(client, prefix, path)
         client.append(prefix, b"")
         wait_until(lambda: db.execute("SELECT * FROM t").fetchall(), "the view has the entry")
         wait_until(lambda: db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall() == [(0, 0, 0)], "the WAL is empty")
+
+
+def test_reads_fail_for_good_once_another_cluster_has_the_address(tmp_path, path):
+    def fails(read):
+        try:
+            read()
+        except (hw.HistoryChangedError, hw.UnavailableError) as error:
+            return isinstance(error, hw.HistoryChangedError)
+        return False
+
+    with Cluster(tmp_path, replicas=0) as cluster:
+        client = hw.Client.connect(cluster.nodes, timeout=2)
+        client.append("s", b"undone")
+        with client.session().view("s", Rows(path)) as view, client.session().head_map("s") as heads:
+            with cluster.outage():
+                (tmp_path / "node-0").rename(tmp_path / "original")
+            reads = [lambda: count(view), lambda: count(view, consistency="eventual")]
+            reads.append(lambda: heads.get("s", consistency="eventual"))
+            wait_until(lambda: all(map(fails, reads)), "all reads fail")
+            with cluster.outage():
+                (tmp_path / "node-0").rename(tmp_path / "other")
+                (tmp_path / "original").rename(tmp_path / "node-0")
+            wait_until(lambda: not any(map(fails, reads)), "the first cluster serves them again")
+            assert count(view) == 1
+
+
+@pytest.mark.parametrize("guests", [1, 1200])
+def test_a_build_outlasts_expiring_tombstones_or_says_why_not(tmp_path, path, guests):
+    class Interrupted(Rows):
+        skips_gaps = True
+        builds = 0
+
+        def reset(self):
+            super().reset()
+            self.builds += 1
+            self.handled = 0
+
+        def handle(self, db, change):
+            if self.handled == 0:
+                commit = hw.Commit()
+                for name in [change.shard, *(f"s/guest-{number:01000}" for number in range(guests))]:
+                    commit = commit.append(name, b"").delete(name)
+                writer.commit(commit)
+                wait_until(lambda: not writer.shards("s/guest-", deleted=True), "the tombstones have expired")
+            super().handle(db, change)
+
+    with Cluster(tmp_path, "--feed-wal", "off", "--retention-every", "20ms", replicas=0) as cluster:
+        writer, reader = (hw.Client.connect(cluster.nodes, timeout=30) for _ in range(2))
+        writer.set_retention("s/", tombstone_age=timedelta(milliseconds=1))
+        # This is more than the node and the sockets buffer.
+        for number in range(160):
+            writer.append(f"s/{number}", bytes(256 << 10))
+        if guests == 1:
+            with reader.view("s/", state := Interrupted(path)) as view:
+                assert (count(view), state.builds) == (159, 1)
+        else:
+            with pytest.raises(hw.ViewError, match="tombstone-age"):
+                reader.view("s/", Interrupted(path))
+
+
+def test_a_repetition_says_so(client, prefix):
+    client.append(prefix + "deleted", b"")
+    client.delete(prefix + "deleted")
+    writes = [("append", prefix), ("put", prefix), ("begin", prefix + "new", 5), ("recreate", prefix + "deleted")]
+    for method, *arguments in writes:
+        first, again = (getattr(client.with_request_id(prefix + method), method)(*arguments, b"") for _ in range(2))
+        assert (first.repeated, again) == (False, hw.Written(first.seqno, first.lsn, repeated=True))

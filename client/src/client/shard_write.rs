@@ -28,7 +28,7 @@ impl Client {
         self.add_entry(shard, Action::Recreate(data)).await.map(|done| (done.seqno, done.lsn))
     }
 
-    pub(super) async fn add_entry(&self, shard: &ShardName, action: Action) -> Result<Appended, ClientError> {
+    pub(crate) async fn add_entry(&self, shard: &ShardName, action: Action) -> Result<Appended, ClientError> {
         if let (Outcome::Committed { lsn, effects }, repeated) =
             self.write_shard(&ShardWrite::new(shard, action)).await?
             && let [Effect::Appended(seqno)] = effects[..]

@@ -30,7 +30,7 @@ impl Client {
     }
 
     /// Like [`Client::write_once`]. Also returns whether an earlier attempt with the caller's id had the result.
-    pub(super) async fn write_or_repeat<T, R: Message + Into<Request>>(
+    pub(crate) async fn write_or_repeat<T, R: Message + Into<Request>>(
         &self,
         Operation { request, parse }: Operation<T, R>,
         expires: Instant,

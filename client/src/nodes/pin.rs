@@ -10,6 +10,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::ClientError;
+use crate::error::OTHER_CLUSTER;
 
 /// The cluster id. Once set, it never changes.
 pub(crate) struct ClusterPin {
@@ -73,9 +74,7 @@ impl ClusterPin {
     pub(crate) fn reject_foreign(&self, address: &str, reported: Option<Uuid>) -> Result<(), ClientError> {
         match (self.id.get(), reported) {
             (Some(pinned), Some(id)) if *pinned != id => {
-                let why = format!(
-                    "belongs to another cluster: its cluster id is {id}, but this client uses {pinned}"
-                );
+                let why = format!("{OTHER_CLUSTER}: its cluster id is {id}, but this client uses {pinned}");
                 Err(ClientError::NotHeadwater { address: address.into(), why })
             }
             _ => Ok(()),

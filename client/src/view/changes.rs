@@ -14,6 +14,9 @@ use crate::{FeedBatch, FeedChange, FeedStart};
 /// Batches that arrive while one is applied are merged up to this memory, because each may cost a transaction.
 const MERGED_BYTES_MAX: usize = 1 << 20;
 
+/// A view fails once expired tombstones have interrupted this many builds in a row.
+const INTERRUPTED_BUILDS_MAX: u32 = 3;
+
 type Locked = OwnedRwLockWriteGuard<AnyState>;
 
 /// The next step for a view's state. No read runs until it is finished. Dropping it fails the view.
@@ -46,6 +49,8 @@ pub(super) struct Changes {
     /// Where the state continues; `None` if it needs a reset.
     pub(super) start: Option<FeedStart>,
     pub(super) skips_gaps: bool,
+    /// The rebuilds for expired tombstones since the last mark.
+    pub(super) rebuilds: u32,
     pub(super) updates: mpsc::Sender<Update>,
 }
 
@@ -62,12 +67,21 @@ impl Changes {
     pub(super) async fn follow(&mut self, stream: &mut Stream<'_>, shared: &Shared) -> Result<(), ViewError> {
         let reason = loop {
             match stream.next().await {
-                Ok(Response::Mark { lsn, synced }) => shared.update(|status| status.mark(lsn, synced)),
+                Ok(Response::Mark { lsn, synced }) => {
+                    self.rebuilds = 0;
+                    shared.update(|status| status.mark(lsn, synced));
+                }
                 Ok(Response::Feed { gap: Some(gap), .. }) if !self.skips_gaps => {
                     return Err(ViewError::Gap(gap));
                 }
                 // T7: the state may have a shard whose deletion will never arrive.
-                Ok(Response::Feed { gap: Some(gap), .. }) if gap.shards.is_empty() => break gap.to_string(),
+                Ok(Response::Feed { gap: Some(gap), .. }) if gap.shards.is_empty() => {
+                    if self.rebuilds == INTERRUPTED_BUILDS_MAX {
+                        return Err(ViewError::BuildTooSlow);
+                    }
+                    self.rebuilds += 1;
+                    break gap.to_string();
+                }
                 Ok(Response::Feed { mut batch, .. }) => {
                     merge_waiting(&mut batch, stream);
                     batch.position.set_prefix(&shared.prefix);
@@ -100,6 +114,8 @@ impl Changes {
         result.map_err(ViewError::state).inspect_err(|error| shared.fail(error.clone()))?;
         if is_change {
             shared.update(|status| status.progress.change(clean));
+        } else if let Some(lsn) = clean {
+            shared.update(|status| status.progress.renew(lsn));
         }
         Ok(())
     }

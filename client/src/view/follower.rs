@@ -90,9 +90,13 @@ impl Follower {
             if !error.is_node_failure() || !self.shared.status.lock().has_opened {
                 return self.fail(error.into());
             }
-            // A secret or a certificate can become valid again, so this does not stop the view.
-            if matches!(error, ClientError::NotAdmitted { .. }) {
-                self.shared.update(|status| status.refusal = Some(error));
+            // A secret can become valid again, and a cluster can return, so neither stops the view.
+            let refusal = match error {
+                ClientError::NotAdmitted { .. } => Some(error),
+                _ => replacement(&self.shared.client).await,
+            };
+            if refusal.is_some() {
+                self.shared.update(|status| status.refusal = refusal);
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -135,6 +139,15 @@ impl Follower {
         }
         result
     }
+}
+
+/// V8: the error for reads if only nodes of another cluster respond at the client's addresses.
+async fn replacement(client: &Client) -> Option<ClientError> {
+    let reports = client.reports().await;
+    let has_own_node =
+        reports.iter().any(|(_, report)| report.as_ref().is_ok_and(|node| node.cluster_id.is_some()));
+    let other = reports.iter().find(|(_, report)| report.as_ref().is_err_and(ClientError::is_other_cluster));
+    other.filter(|_| !has_own_node).map(|(address, _)| ClientError::cluster_replaced(address))
 }
 
 impl Resumable for Follower {

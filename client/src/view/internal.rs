@@ -1,6 +1,7 @@
 //! What the embedded replica and the Python package need of views.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_protocol::text::Name;
 use tokio::sync::mpsc;
@@ -64,7 +65,8 @@ pub fn start<S: Send + Sync + 'static>(
         )));
     }
     let (updates, receiver) = mpsc::channel(1);
-    let input = Input::Changes(Changes { start: position.map(FeedStart::After), skips_gaps, updates });
+    let start = position.map(FeedStart::After);
+    let input = Input::Changes(Changes { start, skips_gaps, rebuilds: 0, updates });
     Ok((View::new(Running::start(client, prefix, Box::new(state), input, local)), receiver))
 }
 
@@ -76,8 +78,14 @@ pub async fn opened<S>(view: &View<S>) -> Result<(), ViewError> {
 /// A future that waits for the reads in progress, but not beyond the client's deadline. It keeps no view running.
 pub fn drained<S>(view: &View<S>) -> impl Future<Output = ()> + use<S> {
     let shared = &view.running.shared;
-    let (state, limit) = (shared.state.clone(), shared.client.expiry() - Instant::now());
+    let state = shared.state.clone();
+    let limit = read_timeout(view);
     async move { drop(timeout(limit, state.write()).await) }
+}
+
+/// The longest that a read waits.
+pub fn read_timeout<S>(view: &View<S>) -> Duration {
+    view.running.shared.client.expiry() - Instant::now()
 }
 
 /// Stops a view without waiting.

@@ -143,6 +143,13 @@ impl Progress {
         self.clean = lsn.filter(|_| self.is_built).map(|lsn| (lsn, lsn));
     }
 
+    /// The position has moved to `lsn` without a change (O6). A prefix condition can fail for an earlier LSN (T7).
+    pub(super) fn renew(&mut self, lsn: Lsn) {
+        if let Some((first, last)) = self.clean.filter(|_| self.stream.has_mark) {
+            self.clean = Some((first.max(lsn), last.max(lsn)));
+        }
+    }
+
     pub(super) fn mark(&mut self, lsn: Lsn, synced: bool) {
         let earlier = self.clean.filter(|_| self.stream.has_mark);
         self.clean = Some(earlier.map_or((lsn, lsn), |(first, last)| (first, last.max(lsn))));

@@ -41,7 +41,7 @@ pub(super) struct Status {
     pub(super) has_opened: bool,
     /// When and why the last stream ended.
     pub(super) interruption: Option<(Instant, ClientError)>,
-    /// Why the nodes do not admit its user. Reads fail meanwhile.
+    /// Why no node serves it, if that is no mere outage. Reads fail meanwhile.
     pub(super) refusal: Option<ClientError>,
     /// Why the view has stopped.
     pub(super) failure: Option<ViewError>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use headwater_client::{ClientError, ReadFrom};
 use headwater_protocol::Lsn;
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{ErasureStatus, NodeReport, Role};
 use serde_json::json;
 
 use crate::cluster::ClusterArgs;
@@ -36,7 +36,7 @@ enum Part {
     Working(String),
     /// Why it makes no progress.
     Blocked(String),
-    /// The files that it leaves alone.
+    /// The copies that it leaves alone.
     Done(Vec<String>),
 }
 
@@ -60,6 +60,7 @@ impl Part {
                 .then(|| units::of(erasure.history_files, "history file", "history files")),
             erasure.log_pending.then(|| "the log".into()),
             erasure.archive_pending.then(|| "uploads to the archive".into()),
+            erasure.producers_pending.then(|| "the search of the producers' receipts".into()),
         ];
         let left = Vec::from_iter(left.into_iter().flatten()).join(", ");
         let (history, is_last) =
@@ -75,7 +76,7 @@ impl Part {
             is_detached.then_some("it has no link to the RW"),
         ];
         match errors.into_iter().flatten().next() {
-            _ if left.is_empty() => Part::Done(erasure.copies.clone()),
+            _ if left.is_empty() => Part::Done(remaining_copies(erasure)),
             Some(error) => Part::Blocked(format!("it has not finished {left}: {error}")),
             None => Part::Working(left),
         }
@@ -84,11 +85,19 @@ impl Part {
     fn copies(&self) -> Vec<String> {
         match self {
             Part::Working(why) | Part::Blocked(why) => vec![why.clone()],
-            Part::Done(files) => {
-                files.iter().map(|file| format!("{file} is quarantined or corrupt")).collect()
-            }
+            Part::Done(copies) => copies.clone(),
         }
     }
+}
+
+/// What a node has found and cannot erase.
+fn remaining_copies(erasure: &ErasureStatus) -> Vec<String> {
+    let files = erasure.copies.iter().map(|file| format!("{file} is quarantined or corrupt"));
+    let producers = (erasure.producers > 0).then(|| {
+        let producers = units::of(erasure.producers, "producer", "producers");
+        format!("the receipts of {producers} keep a deleted shard's name on every node; this node's log has the details")
+    });
+    files.chain(producers).collect()
 }
 
 /// The part of each node that has responded, has failed to, or is a member.

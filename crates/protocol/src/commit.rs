@@ -47,7 +47,7 @@ pub enum Condition {
         /// Its [`ShardInfo::lsn`](crate::ShardInfo::lsn); zero if it must never have been written.
         lsn: Lsn,
     },
-    /// No shard with this prefix was created, changed or deleted after `since`. The check visits all of them.
+    /// No shard with this prefix was created, changed or deleted after `since`.
     PrefixUnchanged {
         /// The prefix of the names; empty for all.
         prefix: String,

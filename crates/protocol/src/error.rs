@@ -94,7 +94,8 @@ fn not_writable(rw: &str) -> String {
 }
 
 // `Error` is exhaustive and version 1 clients must decode it, so these texts mark the newer kinds of error.
-const SHARD_DELETED: &str = "the shard was deleted";
+pub(crate) const SHARD_DELETED: &str = "the shard was deleted";
+pub(crate) const BEFORE_DELETED_HEAD: &str = " ended at seqno ";
 const AFTER_DELETED_HEAD: &str = "; to reuse the name, recreate it at a higher seqno";
 const MEMORY_QUOTA: &str = "the memory quota is exhausted";
 const UPGRADE_NEEDED: &str = "this write needs log format 2";
@@ -109,7 +110,9 @@ impl Error {
     /// The [`Error::InvalidArgument`] for a write to, or a watch of, a shard that was deleted with this head.
     pub fn shard_deleted(shard: &ShardName, head: Seqno) -> Error {
         let shard = Name(shard.as_str());
-        Error::InvalidArgument(format!("{SHARD_DELETED}: {shard} ended at seqno {head}{AFTER_DELETED_HEAD}"))
+        Error::InvalidArgument(format!(
+            "{SHARD_DELETED}: {shard}{BEFORE_DELETED_HEAD}{head}{AFTER_DELETED_HEAD}"
+        ))
     }
 
     /// Whether this is an [`Error::shard_deleted`].
@@ -157,7 +160,7 @@ impl Error {
 
     /// The [`Error::InvalidArgument`] for a request id whose receipt is for other contents.
     pub fn id_reused() -> Error {
-        Error::InvalidArgument(format!("{ID_REUSED}; this one was not executed. Give each write its own id"))
+        Error::InvalidArgument(format!("{ID_REUSED}; this one was not executed"))
     }
 
     /// Whether this is an [`Error::id_reused`].

@@ -3,6 +3,7 @@
 mod election;
 mod fallback;
 mod forwarding;
+mod receipts;
 mod standby;
 
 use std::num::NonZeroU32;
@@ -13,6 +14,9 @@ use uuid::Uuid;
 pub use self::election::{ElectionMethod, ElectionPermit, EtcdMembers};
 pub use self::fallback::{RdmaFallback, verbs_reason, with_verbs_reason};
 pub use self::forwarding::{Author, Hop};
+pub use self::receipts::{
+    erase_shard_name, id_used_by, operation_failed, shard_of_receipt, unguarded_fingerprint,
+};
 pub use self::standby::{Fabric, PROOF_REGION, RDMA_FALLBACK, STANDBY_MAX, WithStandby};
 use crate::{Epoch, EpochStart, Lsn};
 

@@ -17,7 +17,7 @@ use crate::{
 /// [`View`], so a task cannot forget to wait (C3).
 #[derive(Clone)]
 #[non_exhaustive]
-pub struct AsyncLog(Arc<ShardLog>);
+pub struct AsyncLog(pub(crate) Arc<ShardLog>);
 
 impl From<Arc<ShardLog>> for AsyncLog {
     fn from(log: Arc<ShardLog>) -> AsyncLog {

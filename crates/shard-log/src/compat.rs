@@ -2,7 +2,7 @@
 
 use headwater_protocol::{Lsn, ShardName};
 
-use crate::{ShardLog, Step, Violation};
+use crate::{PrefixWatch, ShardLog, Step, Violation};
 
 impl ShardLog {
     #[deprecated(note = "use `record(lsn, None).commit(steps)`")]
@@ -15,6 +15,12 @@ impl ShardLog {
     #[doc(hidden)]
     pub fn replay_commit(&self, steps: Vec<Step>, lsn: Lsn) -> Result<(), Violation> {
         self.record(lsn, None).replaying().commit(steps)
+    }
+
+    /// A subscription that only tells whether a shard with the prefix [has changed](PrefixWatch::is_quiet).
+    #[deprecated(note = "use `watch_prefix`")]
+    pub fn flag_prefix(&self, prefix: &str) -> PrefixWatch {
+        PrefixWatch::new(self.watches.clone(), prefix, None)
     }
 
     #[deprecated(note = "use `last_name`, which includes deleted shards")]

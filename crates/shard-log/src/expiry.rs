@@ -1,9 +1,14 @@
 //! What the log remembers of expired tombstones (T7).
 
+mod keeper;
+
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Weak;
 
 use headwater_protocol::{Lsn, PackedMeta};
+
+pub(crate) use keeper::Keeper;
 
 /// Beyond this size of all scopes, a new one counts for all names.
 const BYTES_MAX: usize = 512 << 10;
@@ -40,6 +45,7 @@ impl Expired {
 pub(crate) struct Scopes {
     pub(crate) all: BTreeMap<Box<[u8]>, Expired>,
     bytes: usize,
+    keepers: Vec<Weak<Keeper>>,
 }
 
 impl Scopes {

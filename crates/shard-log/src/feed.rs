@@ -17,7 +17,9 @@ use std::sync::Arc;
 use headwater_protocol::feed::{Cursor, FeedChange, FeedGap};
 use headwater_protocol::{Lsn, ShardName};
 
+use crate::expiry::Keeper;
 use crate::log::free;
+use crate::log::index::changed_names;
 use crate::{PrefixWatch, ShardLog};
 pub use records::{Records, WalSource};
 use schedule::{Due, Schedule};
@@ -31,6 +33,8 @@ const SHORT_WAL_BYTES: u64 = 128 << 10;
 /// The WAL is the cheaper source from this many shards on, unless it has more than these bytes for each.
 const WAL_SHARDS_MIN: u64 = 1024;
 const WAL_BYTES_PER_SHARD: u64 = 16 << 10;
+/// A feed has caught up once a window of at most this size takes it to the log's end.
+const CAUGHT_UP_BYTES: u64 = 256 << 10;
 /// A schedule takes no more memory than this, or than a window.
 const SCHEDULE_BYTES_MAX: u64 = 8 << 20;
 
@@ -40,7 +44,7 @@ const SCHEDULE_BYTES_MAX: u64 = 8 << 20;
 pub enum Effort {
     /// It visits a few shards that have just changed.
     Short,
-    /// It may visit every shard with the prefix.
+    /// It may visit every shard that has changed after the cursor.
     Long,
     /// It also reads layers.
     Disk,
@@ -89,6 +93,8 @@ pub struct Reader {
     cold: Option<RangeInclusive<Lsn>>,
     /// What the next read takes at least.
     effort: Effort,
+    /// Set while it catches up (T8).
+    keeper: Option<Arc<Keeper>>,
 }
 
 impl ShardLog {
@@ -117,6 +123,7 @@ impl Reader {
             wal: None,
             cold: None,
             effort: Effort::Long,
+            keeper: None,
         }
     }
 
@@ -152,6 +159,24 @@ impl Reader {
     /// Reads the next changes, with about `memory_max` unless one commit needs more. `None` means that it takes more than
     /// `effort`. The log must be consistent and in format 3. After an error, the reader has not advanced.
     pub fn read(&mut self, effort: Effort, memory_max: u64, meter: Meter<'_>) -> io::Result<Option<Sorted>> {
+        if effort != Effort::Short && self.keeper.is_none() {
+            self.keeper = Some(self.log.scopes.lock().keep(&self.prefixes, self.passed()));
+        }
+        let Some(sorted) = self.read_window(effort, memory_max, meter)? else { return Ok(None) };
+        self.keeper.iter().for_each(|keeper| keeper.pass(self.passed()));
+        // The consumer of a large last window is still behind.
+        if self.effort == Effort::Short && sorted.memory <= CAUGHT_UP_BYTES {
+            self.keeper = None;
+        }
+        Ok(Some(sorted))
+    }
+
+    fn read_window(
+        &mut self,
+        effort: Effort,
+        memory_max: u64,
+        meter: Meter<'_>,
+    ) -> io::Result<Option<Sorted>> {
         if self.effort == Effort::Wal {
             return self.read_wal(effort, memory_max, meter);
         }
@@ -178,6 +203,7 @@ impl Reader {
     /// The memory that it keeps between reads.
     pub fn memory(&self) -> u64 {
         self.schedule.as_ref().map_or(0, |schedule| schedule.memory)
+            + self.keeper.as_ref().map_or(0, |keeper| keeper.memory())
     }
 
     /// Reads the changes so far from the state, because a record of the WAL does not fit in memory.
@@ -218,10 +244,14 @@ impl Reader {
         let may_be_wide = self.scheduled() >= WAL_SHARDS_MIN || self.cold.is_some();
         let Some(bytes) = may_be_wide.then(|| self.wal_bytes(end)).flatten() else { return false };
         let mut missing = (bytes / WAL_BYTES_PER_SHARD).max(WAL_SHARDS_MIN);
+        // Reading layers takes long however few of their shards have changed.
+        let from = if self.cold.is_some() { Lsn::ZERO } else { self.passed().advance(1) };
         for prefix in &self.prefixes {
             let (mut names, mut more) = (Vec::new(), true);
             while more && missing > 0 {
-                (names, more) = self.log.names(prefix, names.last().map(ShardName::as_str), walk::SLICE);
+                let after = names.last().map(ShardName::as_str);
+                (names, more) =
+                    changed_names(&self.log.snapshot(), prefix, after, from, walk::SLICE as usize);
                 missing = missing.saturating_sub(names.len() as u64);
             }
         }
@@ -290,7 +320,13 @@ impl Reader {
             Some(schedule) => walk.visit_due(schedule)?,
             None => self.prefixes.iter().try_for_each(|prefix| walk.visit_prefix(prefix)).map(|()| 0)?,
         };
-        self.prefixes.iter().for_each(|prefix| walk.check_expiry(prefix, self.began));
+        // A feed from the beginning is owed no deletion before its first window.
+        let (tombstones, lost) = match self.keeper.as_ref().filter(|_| self.cursor != Cursor::default()) {
+            Some(keeper) => keeper.contents(),
+            None => (Vec::new(), self.prefixes.iter().map(|prefix| log.expired(prefix)).collect()),
+        };
+        tombstones.into_iter().for_each(|(name, removal)| walk.visit_expired(&name, removal));
+        lost.into_iter().for_each(|expired| walk.check_expiry(expired, self.began));
         if walk.needs_wal {
             self.effort = Effort::Wal;
             return Ok(None);

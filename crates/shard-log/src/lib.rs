@@ -30,6 +30,7 @@ mod expiry;
 mod receipts;
 mod map;
 mod names;
+mod change_index;
 mod packed;
 mod memory;
 mod watch;

@@ -3,6 +3,7 @@ mod commit;
 mod evict;
 mod expire;
 mod idle;
+pub(crate) mod index;
 mod pin;
 mod prefetch;
 mod record;
@@ -19,9 +20,11 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName, formats};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::change::Change;
+use crate::change_index::ChangeIndex;
 use crate::expiry::Scopes;
 use crate::map::{Map, hash_of};
 use crate::memory::{checkpoint_overhead, entries_memory, metas_memory, tombstone_memory};
@@ -56,6 +59,7 @@ const FREED_HERE: usize = 50_000;
 /// - Under its lock, `names` holds exactly the names of the shards in `maps`. The idle shards and the tombstones are
 ///   in `packed`.
 /// - Locks are taken in the order `names`, `changing`, `maps` by ascending index, then `packed`, `evicted` or `scopes`.
+/// - Under its lock, the index in `changing` counts every name, and has noted every change of a shard (C5).
 /// - `entries`, `data_bytes` and `metas` count the resident contents of `maps`, except possibly a change in progress.
 ///
 /// The maps use [`parking_lot`] locks because these favour a waiting writer over later readers: reads of a
@@ -70,16 +74,18 @@ pub struct ShardLog {
     /// Rises with each head that returns to memory, and thus orders reads while nothing is written.
     restored_at: CachePadded<AtomicU64>,
     /// Every change holds this lock, so a [`Snapshot`] excludes them all.
-    changing: CachePadded<RwLock<()>>,
+    changing: CachePadded<RwLock<ChangeIndex>>,
     /// The LSN of the newest change. It is stored under `changing`, while that change's shards are locked or fenced.
     changed: CachePadded<AtomicU64>,
     /// The LSN of the last creation or deletion; written under the lock of `names`.
     created: AtomicU64,
     /// The LSN of the last deletion; written under the lock of that shard's map.
     deleted: AtomicU64,
+    /// Signals each rise of `deleted`.
+    pub(crate) deletions: Notify,
     erasure: AtomicU64,
     last_expiry: AtomicU64,
-    scopes: Mutex<Scopes>,
+    pub(crate) scopes: Mutex<Scopes>,
     has_commits: AtomicBool,
     meta_since: AtomicU64,
     format_4_since: AtomicU64,
@@ -90,7 +96,7 @@ pub struct ShardLog {
     metas: AtomicU64,
     /// The memory of the shards without their entries, and of the tombstones.
     names_memory: AtomicU64,
-    watches: Arc<Watches>,
+    pub(crate) watches: Arc<Watches>,
     pins: Pins,
     busy: Busy,
     store: Option<Arc<dyn ColdStore>>,
@@ -130,6 +136,7 @@ impl ShardLog {
             restored_at: CachePadded::default(),
             created: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
+            deletions: Notify::new(),
             erasure: AtomicU64::new(0),
             last_expiry: AtomicU64::new(0),
             scopes: Mutex::default(),
@@ -205,6 +212,7 @@ impl ShardLog {
             (self.names.write(), self.begin_change(), self.map(hash).write());
         // Dropped at the end, without the locks.
         let mut replaced = None;
+        let count = self.count_names(&names);
         self.remove_tombstone(&name, hash, &mut map);
         self.unpack(&name, hash, &mut map, &mut names);
         // T6: its removal may be that of an earlier shard of this name. It stays only if it can hide no entry.
@@ -218,7 +226,8 @@ impl ShardLog {
         if is_idle {
             self.pack_if_idle(&name, hash, &mut map, &mut names);
         }
-        change.applied(lsn);
+        self.index_name(&name, count, &names, &mut change);
+        change.applied_to(&name, lsn);
         let watched = self.watches.note(&name, lsn);
         drop((map, change, names));
         if let Some(replaced) = &replaced {
@@ -389,12 +398,7 @@ impl ShardLog {
         PrefixWatch::new(self.watches.clone(), prefix, Some(Box::new(reserve)))
     }
 
-    /// A subscription that only tells whether a shard with the prefix [has changed](PrefixWatch::is_quiet).
-    pub fn flag_prefix(&self, prefix: &str) -> PrefixWatch {
-        PrefixWatch::new(self.watches.clone(), prefix, None)
-    }
-
-    /// The number of prefix subscriptions, without [flags](ShardLog::flag_prefix).
+    /// The number of prefix subscriptions.
     pub fn prefix_watches(&self) -> usize {
         self.watches.prefixes()
     }
@@ -512,7 +516,7 @@ impl ShardLog {
 
     #[inline]
     fn begin_change(&self) -> Changing<'_> {
-        Changing { _lock: self.changing.write(), changed: &self.changed }
+        Changing { index: self.changing.write(), changed: &self.changed }
     }
 
     fn changed(&self) -> Lsn {
@@ -522,11 +526,18 @@ impl ShardLog {
 
 /// Excludes snapshots until it is dropped.
 struct Changing<'a> {
-    _lock: RwLockWriteGuard<'a, ()>,
+    index: RwLockWriteGuard<'a, ChangeIndex>,
     changed: &'a AtomicU64,
 }
 
 impl Changing<'_> {
+    /// Like [`Changing::applied`], for the change of a shard.
+    #[inline]
+    fn applied_to(&mut self, shard: &ShardName, lsn: Lsn) {
+        self.index.note(shard.as_str(), lsn);
+        self.applied(lsn);
+    }
+
     /// Keeps the larger LSN: replay applies changes that are older than other shards of a checkpoint.
     fn applied(&mut self, lsn: Lsn) {
         self.changed.store(lsn.get().max(self.changed.load(Ordering::Relaxed)), Ordering::Release);

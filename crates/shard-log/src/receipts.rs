@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 
 use headwater_protocol::Lsn;
+use headwater_protocol::internal::erase_shard_name;
 use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -38,6 +39,8 @@ struct Queue {
     weight: u64,
     capacity: u64,
     horizon: Lsn,
+    /// X5: the receipts up to this LSN name no shard.
+    erased: Lsn,
 }
 
 struct Slot {
@@ -100,6 +103,20 @@ impl Receipts {
         slots.range(slots.partition_point(|slot| slot.lsn <= lsn)..).map(move |slot| slot.receipt(kind))
     }
 
+    /// Removes the shards' names from the receipts up to `lsn`, also from those that are inserted later (X5).
+    pub(crate) fn erase_names(&mut self, lsn: Lsn) {
+        for queue in self.0.iter_mut().filter(|queue| queue.erased < lsn) {
+            queue.erased = lsn;
+            for slot in queue.slots.iter_mut().take_while(|slot| slot.lsn <= lsn) {
+                if matches!(slot.result, WriteResult::Error(_)) {
+                    queue.weight -= slot.weight();
+                    slot.erase_name();
+                    queue.weight += slot.weight();
+                }
+            }
+        }
+    }
+
     /// Moves the receipts up to `lsn` into `target`.
     pub fn move_into(&mut self, target: &mut Receipts, lsn: Lsn) {
         for (source, target) in self.0.iter_mut().zip(&mut target.0) {
@@ -124,12 +141,16 @@ impl Queue {
             weight: 0,
             capacity,
             horizon: Lsn::ZERO,
+            erased: Lsn::ZERO,
         }
     }
 
-    fn push(&mut self, slot: Slot) {
+    fn push(&mut self, mut slot: Slot) {
         if self.slots.back().is_some_and(|newest| newest.lsn >= slot.lsn) {
             return;
+        }
+        if slot.lsn <= self.erased {
+            slot.erase_name();
         }
         self.weight += slot.weight();
         while self.weight > self.capacity && self.pop().is_some() {}
@@ -162,6 +183,12 @@ impl Queue {
 }
 
 impl Slot {
+    fn erase_name(&mut self) {
+        if let WriteResult::Error(error) = &mut self.result {
+            erase_shard_name(error);
+        }
+    }
+
     /// Its memory, in slots.
     fn weight(&self) -> u64 {
         1 + self.result.heap_bytes().div_ceil(size_of::<Slot>()) as u64

@@ -174,6 +174,12 @@ impl Plan {
         kept_ms.map_or(u64::MAX, |time_ms| self.limits.expiry(time_ms))
     }
 
+    /// Under [`Aged`], the LSN of the oldest entry that the age limit keeps.
+    pub(crate) fn kept_lsn(&self) -> Option<Lsn> {
+        let (aged, time_ms) = self.limits.aged.zip(self.kept_ms)?;
+        Some(if time_ms == UNDATED { aged.undated } else { Lsn::new(time_ms & !LSN_BIT) })
+    }
+
     /// Keeps the time that was read from a file, so that later plans need not read it. Call it once the cut is applied.
     pub fn remember(&self, log: &ShardLog) {
         if let (Some(_), Some(time_ms)) = (&self.cold, self.kept_ms) {

@@ -1,4 +1,4 @@
-//! One pass over the shards that have a policy, in name order.
+//! One pass, in name order, over the shards that have a policy and have changed or are due.
 //!
 //! It plans a page of shards on a blocking thread, and commits their removals before it plans the next. Its memory and
 //! its share of the writes in flight are therefore bounded.
@@ -11,8 +11,8 @@ use headwater_node::reserved::policies::Policies;
 use headwater_node::{Reply, Stop};
 use headwater_protocol::commit::{Effect, Operation, Outcome};
 use headwater_protocol::retention::RetentionPolicy;
-use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::internal::aged_up_to;
+use headwater_protocol::{Error, Lsn, ShardName};
+use headwater_shard_log::internal::{Wanted, aged_up_to, next_due, schedule, take_due};
 use headwater_shard_log::retention::{self, Limits, Plan};
 use headwater_shard_log::{ShardLog, Step};
 use tokio::task::spawn_blocking;
@@ -20,12 +20,13 @@ use tokio::time::sleep;
 
 use super::clock::Ages;
 use super::observed::older_than;
+use super::review::{NEXT_PASS, Review};
 use crate::config::RING_ENTRIES_MIN;
 use crate::service::Rw;
 use crate::write::condition::CommitCondition;
 use crate::write::writer::{Decided, Writer};
 
-const PAGE_SHARDS: u32 = 1024;
+const PAGE_SHARDS: usize = 1024;
 /// The most bytes of expired entries that planning one page reads from history files. The rest is left for the next
 /// pass, so that other pages are not starved.
 const PAGE_BYTES: u64 = 1 << 30;
@@ -46,15 +47,22 @@ pub(super) struct Pass {
     policies: Policies,
     /// The LSN of `policies`.
     version: Lsn,
-    /// The last name of the current page.
-    after: Option<ShardName>,
+    /// The inputs of the previous pass, if that was complete.
+    previous: Option<Review>,
+    wanted: Wanted,
+    /// Where the next page starts; `None` after the last one.
+    next: Option<String>,
+    /// The page's shards that a later pass must visit, and when.
+    due: Vec<(ShardName, u64)>,
+    /// Whether an error has cut the page's plans short.
+    has_page_failed: bool,
     plans: Vec<Plan>,
     /// The page's tombstones that expire, with their LSNs.
     tombstones: Vec<(Step, Lsn)>,
     /// The time spent on planning.
     pub(super) searched: Duration,
-    /// No further pass is needed up to this time, unless the log changes.
-    pub(super) valid_until_ms: u64,
+    /// Its inputs at the first page. `None` if it has left the schedule incomplete.
+    pub(super) reviewed: Option<Review>,
     /// It has left expired entries for the next pass.
     pub(super) has_backlog: bool,
     /// Why some shard may still exceed its limits.
@@ -63,17 +71,21 @@ pub(super) struct Pass {
 
 impl Pass {
     /// Removes what exceeds the limits by `ages`, of the entries up to `settled`.
-    pub(super) async fn run(rw: &Arc<Rw>, ages: Ages, settled: Lsn) -> Pass {
+    pub(super) async fn run(rw: &Arc<Rw>, ages: Ages, settled: Lsn, previous: Option<Review>) -> Pass {
         let mut pass = Pass {
             ages,
             settled,
             policies: Policies::default(),
             version: Lsn::ZERO,
-            after: None,
+            previous,
+            wanted: Wanted::changed_from(Lsn::ZERO),
+            next: Some(String::new()),
+            due: Vec::new(),
+            has_page_failed: false,
             plans: Vec::new(),
             tombstones: Vec::new(),
             searched: Duration::ZERO,
-            valid_until_ms: u64::MAX,
+            reviewed: None,
             has_backlog: false,
             error: None,
         };
@@ -89,7 +101,7 @@ impl Pass {
                 return pass;
             }
             if pass.remove(rw).await.is_break() {
-                return Pass { valid_until_ms: 0, ..pass };
+                return Pass { reviewed: None, ..pass };
             }
         }
     }
@@ -101,6 +113,7 @@ impl Pass {
             names.into_iter().for_each(|name| self.plan_name(log, name));
             if let Err(error) = retention::complete(log, &mut self.plans, PAGE_BYTES, &|| stop.is_stopped()) {
                 self.error.get_or_insert(error.to_string());
+                self.has_page_failed = true;
             }
             if !self.tombstones.is_empty() || self.plans.iter().any(|plan| plan.cut().is_some()) {
                 break;
@@ -123,56 +136,71 @@ impl Pass {
         if let Some(age_ms) = policy.tombstone_age_ms
             && let Some((tombstone, kept_ms)) = limits.tombstone(log, &name, age_ms)
         {
-            let has_expired = match &self.ages {
-                Ages::Dated(time) => time.now_ms > kept_ms,
-                Ages::Observed(marks) => tombstone.lsn <= older_than(marks, age_ms),
+            let (has_expired, due) = match &self.ages {
+                Ages::Dated(time) => (time.now_ms > kept_ms, kept_ms),
+                Ages::Observed(marks) => (tombstone.lsn <= older_than(marks, age_ms), tombstone.lsn.get()),
             };
+            // The writer can decline an expiry.
+            self.due.push((name.clone(), if has_expired { NEXT_PASS } else { due }));
             if has_expired {
                 let scope_bytes = self.policies.scope_bytes(name.as_str());
                 self.tombstones.push((Step::expiring(name, tombstone.head, scope_bytes), tombstone.lsn));
-            } else {
-                self.valid_until_ms = self.valid_until_ms.min(kept_ms);
             }
         } else if !policy.keeps_all() {
             self.plans.extend(Plan::new(log, &name, limits));
         }
     }
 
-    /// Ends the current page, and returns its unfinished shards or else the next page.
-    fn next_page(&mut self, log: &ShardLog) -> Option<Vec<ShardName>> {
+    /// Schedules the current page's shards, and returns those that are unfinished.
+    fn end_page(&mut self, log: &ShardLog) -> Vec<ShardName> {
+        let has_backlog = self.plans.iter().any(|plan| plan.has_backlog);
+        self.has_backlog |= has_backlog;
+        // Either ends the searches of the whole page.
+        let is_cut_short = std::mem::take(&mut self.has_page_failed) || has_backlog;
         let mut unfinished = Vec::new();
         for plan in self.plans.drain(..) {
             plan.remember(log);
-            self.valid_until_ms = self.valid_until_ms.min(plan.valid_until_ms());
-            self.has_backlog |= plan.has_backlog;
+            let due = if is_cut_short || plan.cut().is_some() { NEXT_PASS } else { next_due(&plan) };
+            self.due.extend((due < u64::MAX).then(|| (plan.shard.clone(), due)));
             unfinished.extend(plan.is_partial().then_some(plan.shard));
         }
-        // The pass goes on with the new policies, so that frequent changes cannot keep it from reaching the last
-        // shards.
+        schedule(log, &self.due);
+        self.due.clear();
+        unfinished
+    }
+
+    /// Adopts the current policies. The pass goes on with them, so that frequent changes cannot keep it from reaching
+    /// the last shards.
+    fn load_policies(&mut self, log: &ShardLog) -> Result<(), Error> {
         if Policies::stored(log).is_some_and(|(_, version)| version != self.version) {
-            let loaded = Policies::load(log).inspect_err(|error| self.error = Some(error.to_string()));
-            (self.policies, self.version) = loaded.ok()?;
+            (self.policies, self.version) = Policies::load(log)?;
+            let review = Review::new(&self.policies, self.version, &self.ages, self.settled);
+            self.wanted = review.wanted(self.previous.as_ref());
+            self.reviewed.get_or_insert(review);
+        }
+        Ok(())
+    }
+
+    /// Ends the current page, and returns its unfinished shards or else the next page.
+    fn next_page(&mut self, log: &ShardLog) -> Option<Vec<ShardName>> {
+        let unfinished = self.end_page(log);
+        if let Err(error) = self.load_policies(log) {
+            self.error = Some(error.to_string());
+            self.reviewed = None;
+            return None;
         }
         if !unfinished.is_empty() {
             return Some(unfinished);
         }
-        let after = self.after.as_ref().map_or("", ShardName::as_str);
-        let is_ahead =
-            |policy: &&RetentionPolicy| *policy.prefix > *after || after.starts_with(&policy.prefix);
-        let expires = |policy: &RetentionPolicy| policy.tombstone_age_ms.is_some();
-        // Policies are sorted by prefix, so the first one with shards after `after` yields the lowest names.
-        let limited = self
-            .policies
-            .all()
-            .iter()
-            .filter(is_ahead)
-            .filter(|policy| !policy.keeps_all() || expires(policy));
-        let list = if self.policies.all().iter().any(expires) { ShardLog::names } else { ShardLog::shards };
-        let names = limited
-            .map(|policy| list(log, &policy.prefix, Some(after), PAGE_SHARDS).0)
-            .find(|names| !names.is_empty())?;
-        self.after = names.last().cloned();
-        Some(names)
+        let first = self.next.take()?;
+        let is_ahead = |policy: &&RetentionPolicy| policy.prefix > first || first.starts_with(&policy.prefix);
+        let has_limit = |policy: &&RetentionPolicy| !policy.keeps_all() || policy.tombstone_age_ms.is_some();
+        // Policies are sorted by prefix, so the first one with wanted shards ahead yields the lowest names.
+        let mut limited = self.policies.all().iter().filter(is_ahead).filter(has_limit);
+        let page =
+            limited.find_map(|policy| take_due(log, &policy.prefix, &first, self.wanted, PAGE_SHARDS))?;
+        self.next = page.end;
+        Some(page.names)
     }
 
     /// Commits the page's removals, unless the wall clock is set back to before the pass (T5).

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, unblock};
+use headwater_protocol::internal::unguarded_fingerprint;
+use headwater_protocol::receipt::IdKind;
 use headwater_protocol::receipt::producer::ProducerAppend;
 use headwater_protocol::request_id::{Attempt, RequestId};
 use headwater_protocol::shard_write::{Action, ShardWrite};
@@ -26,8 +28,15 @@ impl Hashed {
         let key = identified.key();
         let Identified { attempt: Attempt { id, since, is_retry, .. }, write, .. } = identified;
         if let Some((kind, key)) = key {
-            let fingerprint = write.fingerprint();
-            return Ok(Hashed::WithId(write, WriteId { kind, key, fingerprint, since, is_retry }));
+            let exact_fingerprint = write.fingerprint();
+            let unguarded = match &write {
+                // A client's own retries keep their LSNs, and can reach an RW of an earlier release.
+                Write::Commit(commit) if kind == IdKind::Chosen => unguarded_fingerprint(commit),
+                _ => None,
+            };
+            let fingerprint = unguarded.unwrap_or(exact_fingerprint);
+            let id = WriteId { kind, key, fingerprint, exact_fingerprint, since, is_retry };
+            return Ok(Hashed::WithId(write, id));
         }
         match (id, write) {
             (

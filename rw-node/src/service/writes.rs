@@ -67,8 +67,8 @@ impl Rw {
         deadline: Instant,
     ) -> Handled {
         while !prefixes.is_complete() {
-            if let Some(Err(error)) = view.map(|view| prefixes.step(view)) {
-                return error.into();
+            if let Some(view) = view {
+                prefixes.step(view);
             }
             view = self.log.try_view(Whole);
             if !prefixes.is_complete() && (slice_is_over() || view.is_none()) {

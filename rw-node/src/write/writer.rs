@@ -179,23 +179,37 @@ pub(crate) struct Decided {
     pub(crate) after: Lsn,
     /// The write itself, if it was refused only until an eviction makes room.
     pub(crate) deferred: Option<Deferred>,
+    /// Every later attempt of the request would fail too, so the reply needs no receipt (I5).
+    is_final: bool,
 }
 
 impl Decided {
     fn written(reply: Reply, after: Lsn) -> Decided {
-        Decided { reply, basis: Basis::Record, after, deferred: None }
+        Decided { reply, basis: Basis::Record, after, deferred: None, is_final: false }
     }
 
     fn observed(reply: impl Into<Reply>, after: Lsn) -> Decided {
-        Decided { reply: reply.into(), basis: Basis::State, after, deferred: None }
+        Decided { reply: reply.into(), basis: Basis::State, after, deferred: None, is_final: false }
     }
 
     fn repeated(reply: Reply, after: Lsn) -> Decided {
-        Decided { reply: reply.recorded(true), basis: Basis::Repetition, after, deferred: None }
+        Decided {
+            reply: reply.recorded(true),
+            basis: Basis::Repetition,
+            after,
+            deferred: None,
+            is_final: false,
+        }
     }
 
     pub(crate) fn refused(error: Error) -> Decided {
-        Decided { reply: error.into(), basis: Basis::Request, after: Lsn::ZERO, deferred: None }
+        Decided {
+            reply: error.into(),
+            basis: Basis::Request,
+            after: Lsn::ZERO,
+            deferred: None,
+            is_final: false,
+        }
     }
 
     /// Only a recreation may write to a deleted shard, so no stale write succeeds (W10).

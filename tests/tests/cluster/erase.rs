@@ -1,4 +1,4 @@
-//! `headwater erase`, rules X1 to X4 of `docs/internals/rules.md`.
+//! `headwater erase`, rules X1 to X5 of `docs/internals/rules.md`.
 
 use std::fs;
 use std::path::PathBuf;

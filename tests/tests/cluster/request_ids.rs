@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use headwater_client::Consistency::Strong;
 use headwater_client::{
     Cas, Client, Commit, CommitMode, ErrorKind, Outcome, Promotion, RetentionPolicy, Seqno,
 };
@@ -11,7 +12,8 @@ use headwater_protocol::receipt;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_tests::cluster::{Cluster, connect, eventually};
 use headwater_tests::internal::{
-    ClusterExt, Fault, FaultyRelay, cli_at, committed, is_write, options_at, scan_data, seqno, shard as name,
+    ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
+    shard as name,
 };
 use headwater_tests::promotion::{hand_over, promote};
 use serde_json::json;
@@ -247,4 +249,53 @@ async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
         async |client: &Client| client.append_once(&producer, 9, &shard, "x".into()).await.unwrap_err();
     assert_eq!(skip(&upgraded).await, skip(&old).await);
     assert!(old.with_request_id("id").put(&shard, "x".into()).await.unwrap_err().is_upgrade_needed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn i5_a_guarded_commit_keeps_its_id_when_its_lsn_changes() {
+    let mut cluster = Cluster::start(LARGE, &[]).await;
+    let client = cluster.unrecorded_client().await;
+    let sign_up = async |since, data: &'static str| {
+        let commit = Commit::new().if_prefix_unchanged("users/", since).append(&name("users/ann"), data);
+        client.with_request_id("ann").commit(&commit).await
+    };
+    let stale = committed(&client, Commit::new().append(&name("other"), "")).await;
+    let current = committed(&client, Commit::new().append(&name("users/bob"), "")).await;
+    assert!(matches!(sign_up(stale, "ann").await, Ok(Outcome::Conflict { .. })));
+    assert_eq!(cluster.rw.status().await.positions.flushed, Some(current), "the conflict needs no receipt");
+    let first = sign_up(current, "ann").await.unwrap();
+    let Outcome::Committed { lsn, .. } = first else { panic!("{first:?}") };
+    cluster.rw.restart().await;
+    for since in [stale, current, lsn] {
+        assert_eq!(sign_up(since, "ann").await.as_ref(), Ok(&first));
+    }
+    let reused = sign_up(lsn, "other data").await.unwrap_err();
+    assert!(reused.is_request_id_reused() && reused.to_string().contains(&format!("committed at LSN {lsn}")));
+    assert_eq!(client.head(&name("users/ann"), Strong).await.unwrap().entry.unwrap().seqno, seqno(0));
+
+    let other = client.with_request_id("failed");
+    other.delete(&name("missing")).await.unwrap_err();
+    assert!(other.delete(&name("users/bob")).await.unwrap_err().to_string().contains("wrote nothing"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn v7_one_of_the_guarded_writers_wins_each_round() {
+    let cluster = Cluster::start(LARGE, &[]).await;
+    let client = cluster.unrecorded_client().await;
+    let users = (0..3000).fold(Commit::new(), |commit, n| commit.append(&name(&format!("users/{n}")), ""));
+    let mut since = committed(&client, users).await;
+    for round in 0..20 {
+        let attempt = async |writer: u32| {
+            client.append(&name("usersx"), "".into()).await.unwrap();
+            let shard = name(&format!("users/{}", writer * 90 + round));
+            client
+                .commit(&Commit::new().if_prefix_unchanged("users/", since).append(&shard, ""))
+                .await
+                .unwrap()
+        };
+        let mut outcomes = join_all((0..32).map(attempt)).await;
+        outcomes.retain(|outcome| !matches!(outcome, Outcome::Conflict { .. }));
+        let [Outcome::Committed { lsn, .. }] = outcomes[..] else { panic!("round {round}: {outcomes:?}") };
+        since = lsn;
+    }
 }

@@ -1,4 +1,4 @@
-//! Retention, rules T1 to T7 of `docs/internals/rules.md`.
+//! Retention, rules T1 to T8 of `docs/internals/rules.md`.
 
 mod clock;
 mod faults;

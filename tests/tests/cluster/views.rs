@@ -1,4 +1,4 @@
-//! Views, rules V1 to V7 of `docs/internals/rules.md`. `atomic_histories` also checks their reads.
+//! Views, rules V1 to V9 of `docs/internals/rules.md`. `atomic_histories` also checks their reads.
 
 mod faults;
 mod heads;

@@ -1,5 +1,6 @@
 //! Streams a feed: checks its start, reads windows, and cuts them into batches.
 
+mod deletions;
 mod start;
 
 use std::io;
@@ -12,13 +13,13 @@ use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
 use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
 use headwater_shard_log::{AsyncLog, FeedReader, ShardLog, View, Whole};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::memory::feed_pool::{Share, Tier};
 use crate::memory::{Account, BufferCharge};
 use crate::request::prefix_watch::{changed, subscribe};
 use crate::request::read::loading;
-use crate::request::view::{SyncBarrier, Wakeup, woken};
+use crate::request::view::{SyncBarrier, Wakeup};
 use crate::{Handled, Origin, Prefix, Reply, pace};
 
 /// The memory limit of one batch, and of a window that is read on the session thread. A single commit may exceed it.
@@ -28,7 +29,7 @@ const BATCH_BYTES_MAX: u64 = 256 << 10;
 const WINDOW_BYTES_MIN: u64 = 4 << 20;
 const WINDOW_BYTES_MAX: u64 = 96 << 20;
 const WAL_WINDOW_BYTES: u64 = 1 << 20;
-/// Reading a window from memory can visit every shard, so windows grow with the shard count to amortize that.
+/// Reading a window from memory can visit every changed shard, so windows grow with the shard count to amortize that.
 const WINDOW_BYTES_PER_SHARD: u64 = 1 << 10;
 
 /// What a feed needs of a role.
@@ -70,15 +71,15 @@ impl<S: FeedSource> Role<S> {
         position.ok_or_else(|| loading(Lsn::ZERO))
     }
 
-    /// O6: where the position of a feed moves to stay within the WAL, if that had no change from there to `passed`.
-    fn renewed(&self, position: Lsn, passed: Lsn) -> Option<Lsn> {
-        let wal = self.source.wal().filter(|_| position < passed)?;
-        let starts = [
-            wal.renewed_position(position, passed),
-            self.log.features().meta_since,
-            Some(self.log.erasure()),
-        ];
-        starts.into_iter().flatten().filter(|lsn| position < *lsn && *lsn <= passed).max()
+    /// O6: where the position of a feed moves to stay within the WAL and to pass `deletion`, if the feed had no change
+    /// from there to `passed`.
+    fn renewed(&self, position: Lsn, passed: Lsn, deletion: Lsn) -> Option<Lsn> {
+        let wal = self.source.wal().filter(|_| position < passed);
+        let starts = wal.map(|wal| {
+            [wal.renewed_position(position, passed), self.log.features().meta_since, Some(self.log.erasure())]
+        });
+        let starts = starts.into_iter().flatten().flatten().chain([deletion]);
+        starts.filter(|lsn| position < *lsn && *lsn <= passed).max()
     }
 
     /// The cursor for `start`, and the LSN at which its feed has caught up.
@@ -122,7 +123,12 @@ struct Feed<S> {
     has_caught_up: bool,
     /// Wakes a quiet feed to renew its position. Only clones wait, so it changes with each growth since the last window.
     growth: Option<watch::Receiver<()>>,
-    wakeup: Wakeup,
+    /// The deletion that its position should pass, and the later ones.
+    deletion: Lsn,
+    deletions: BoxStream<'static, Lsn>,
+    /// Makes an idle feed read a window.
+    wakeup: Arc<Notify>,
+    is_view: bool,
     /// For a view: the end of the current window, if that is a clean position.
     mark: Option<Lsn>,
 }
@@ -136,13 +142,22 @@ impl<S: FeedSource> Feed<S> {
             {
                 return Ok(Some((reply, self)));
             }
+            let window = tokio::select! {
+                biased;
+                Some(lsn) = self.deletions.next() => {
+                    self.deletion = lsn;
+                    self.wakeup.notify_one();
+                    continue;
+                }
+                window = &mut self.next_window => window,
+            };
             let reader;
-            (reader, self.unsent) = self.next_window.await.map_err(|error| {
+            (reader, self.unsent) = window.map_err(|error| {
                 let applied = self.role.source.position().unwrap_or_default();
                 error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
             })?;
             self.role.verify()?;
-            if let Some(Unsent { sorted, .. }) = self.unsent.as_mut().filter(|_| self.wakeup.is_some()) {
+            if let Some(Unsent { sorted, .. }) = self.unsent.as_mut().filter(|_| self.is_view) {
                 self.mark = Some(sorted.end.lsn).filter(|lsn| sorted.end.is_clean() && *lsn >= self.goal);
                 // A gap without names tells a view that it cannot skip it.
                 if sorted.hides_deletion && sorted.gap.is_some() {
@@ -175,8 +190,11 @@ impl<S: FeedSource> Feed<S> {
         (self.delivered.accepted, self.delivered.seen) = (sorted.end.accepted, sorted.end.seen);
         // A renewed position comes in a batch of its own, because it can be of a later epoch than the changes.
         let position = changes.last().map_or(before.lsn, FeedChange::lsn);
-        let renewed =
-            sorted.changes.is_empty().then(|| self.role.renewed(position, sorted.end.lsn)).flatten();
+        let renewed = sorted
+            .changes
+            .is_empty()
+            .then(|| self.role.renewed(position, sorted.end.lsn, self.deletion))
+            .flatten();
         let passed = match changes.last().filter(|_| !sorted.changes.is_empty() || renewed.is_some()) {
             Some(last) => last.lsn(),
             None => self.unsent.take()?.sorted.end.lsn,
@@ -219,12 +237,12 @@ async fn read(
     log: AsyncLog,
     account: Account,
     growth: Option<watch::Receiver<()>>,
-    wakeup: Wakeup,
+    wakeup: Arc<Notify>,
 ) -> io::Result<(FeedReader, Option<Unsent>)> {
     if let Some(watches) = reader.idle_watches() {
         tokio::select! {
             biased;
-            Some(()) = woken(&wakeup) => {}
+            () = wakeup.notified() => {}
             () = changed(watches) => {}
             Some(()) = async { growth?.changed().await.ok() } => {}
         }
@@ -349,7 +367,8 @@ pub(super) fn open(
         // Send the start position at once. A client that reconnected with `Now` would skip the changes in between.
         let mark = (start == FeedStart::Now).then(|| delivered.deliver(Vec::new(), &role.lineage, true));
         let mark = stream::iter(mark.map(|batch| Ok(Reply::Feed { gap: None, batch: batch.into() })));
-        let next_window = read(reader, log, account.clone(), None, None).boxed();
+        let (deletion, deletions) = deletions::to_pass(log.clone(), prefix).await;
+        let next_window = read(reader, log, account.clone(), None, Arc::default()).boxed();
         let growth = role.source.wal().map(|wal| wal.growth());
         let feed = Feed {
             reader_charge: account.charge(),
@@ -361,7 +380,10 @@ pub(super) fn open(
             goal,
             has_caught_up: false,
             growth,
-            wakeup,
+            deletion,
+            deletions,
+            is_view: wakeup.is_some(),
+            wakeup: wakeup.unwrap_or_default(),
             mark: None,
         };
         Ok::<_, Error>(mark.chain(stream::try_unfold(feed, Feed::next)))

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::commit::{Commit, Condition, Operation};
 use crate::retention::RetentionPolicy;
 use crate::shard_write::{Action, ShardWrite};
-use crate::{Seqno, ShardName};
+use crate::{Lsn, Seqno, ShardName};
 
 /// A hash of a write's contents. It omits the commit mode and the deadline, which a repetition may change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,11 +36,16 @@ impl Fingerprint {
 
     /// That of an atomic commit.
     pub fn of_commit(commit: &Commit) -> Fingerprint {
+        Fingerprint::of_commit_since(commit, |since| since)
+    }
+
+    /// That of a commit whose prefix conditions have other LSNs.
+    pub(crate) fn of_commit_since(commit: &Commit, replace: fn(Lsn) -> Lsn) -> Fingerprint {
         let conditions = commit.conditions.iter().fold(Fingerprint(4), |hash, condition| {
             let (code, number) = match condition {
                 Condition::Head { expected, .. } => (1, expected.map_or(u64::MAX, Seqno::get)),
                 Condition::Version { lsn, .. } => (2, lsn.get()),
-                Condition::PrefixUnchanged { since, .. } => (3, since.get()),
+                Condition::PrefixUnchanged { since, .. } => (3, replace(*since).get()),
             };
             hash.item(code << 4, number, condition.name())
         });
@@ -78,7 +83,6 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
-    use crate::Lsn;
     use crate::shard_write::Precondition;
 
     #[test]

@@ -34,14 +34,14 @@ pub fn is_receipt(data: &[u8]) -> bool {
 
 /// An entry of a producer's shard, as JSON.
 #[derive(Serialize, Deserialize)]
-struct Receipt {
-    shard: String,
+pub(crate) struct Receipt {
+    pub(crate) shard: String,
     seqno: Seqno,
     checksum: String,
 }
 
 impl Receipt {
-    fn parse(data: &[u8]) -> Option<Receipt> {
+    pub(crate) fn parse(data: &[u8]) -> Option<Receipt> {
         serde_json::from_slice(Some(data).filter(|data| data.len() <= RECEIPT_BYTES_MAX)?).ok()
     }
 }

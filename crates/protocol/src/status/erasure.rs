@@ -17,6 +17,10 @@ pub struct ErasureStatus {
     pub log_pending: bool,
     /// On the RW: whether the archive lacks something without which a prune keeps such entries.
     pub archive_pending: bool,
+    /// On the RW: whether it is still searching the producers' receipts.
+    pub producers_pending: bool,
+    /// On the RW: the producers whose receipts may name a shard that is gone. Its log lists them.
+    pub producers: u64,
     /// On the RW: why it cannot commit the records that let the nodes delete their log.
     pub error: Option<String>,
     /// Some of the quarantined and corrupt files that may have such entries. The node does not erase them.

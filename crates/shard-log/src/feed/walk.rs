@@ -11,6 +11,7 @@ use headwater_protocol::{EntryMeta, Lsn, Seqno, ShardName};
 
 use super::schedule::{Due, Schedule};
 use super::{Sorted, Window};
+use crate::log::index::changed_names;
 use crate::{ColdEntries, ColdRead, ColdStore, Expired, LargeEntry, Removal, Shard, ShardLog};
 
 /// The names or entries that are read under one lock.
@@ -38,6 +39,8 @@ pub(super) struct Walk<'a, 'm> {
     hides_deletion: bool,
     accepted: Lsn,
     seen: Lsn,
+    /// The deletions whose expired tombstones it has visited.
+    kept: Vec<Lsn>,
     /// The resident entries that it may still visit.
     pub(super) entries_left: u64,
     /// The visited shards that may have a change after the window, and those that have one after `end`.
@@ -85,6 +88,7 @@ impl<'a, 'm> Walk<'a, 'm> {
             hides_deletion: false,
             accepted,
             seen,
+            kept: Vec::new(),
             entries_left: u64::MAX,
             due: Schedule::new(),
             newer: Schedule::new(),
@@ -94,10 +98,18 @@ impl<'a, 'm> Walk<'a, 'm> {
         }
     }
 
+    /// Visits the shards that may have changed after the cursor.
     pub(super) fn visit_prefix(&mut self, prefix: &str) -> io::Result<()> {
+        let cursor = self.window.after();
+        let from = if cursor.precedes_lsn(cursor.lsn) || self.is_unordered() {
+            cursor.lsn
+        } else {
+            cursor.lsn.advance(1)
+        };
         let mut after: Option<ShardName> = None;
         loop {
-            let (mut names, more) = self.log.names(prefix, after.as_ref().map(ShardName::as_str), SLICE);
+            let last = after.as_ref().map(ShardName::as_str);
+            let (mut names, more) = changed_names(&self.log.snapshot(), prefix, last, from, SLICE as usize);
             names.iter().try_for_each(|name| self.visit(name))?;
             if !more || self.needs_wal {
                 return Ok(());
@@ -153,6 +165,21 @@ impl<'a, 'm> Walk<'a, 'm> {
             removed.filter(|removed| lsn.is_none_or(|lsn| *removed <= lsn.max(self.end))),
         );
         let Some(removal) = removal.filter(|_| !self.needs_wal) else { return Ok(()) };
+        self.take_removal(name, removal);
+        self.check_gap(name, removal)
+    }
+
+    /// Call it after the visits, for a tombstone that has expired and was kept (T8).
+    pub(super) fn visit_expired(&mut self, name: &ShardName, removal: Removal) {
+        self.needs_wal |= self.has_wal && removal.meta.lsn() > self.window.after().accepted;
+        self.take_removal(name, removal);
+        self.kept.push(removal.meta.lsn());
+        // T6: no history file has its last entry any more, so the bounds decide.
+        let is_certain = removal.is_exact || removal.follows(self.window.after());
+        self.accept(name, removal, is_certain);
+    }
+
+    fn take_removal(&mut self, name: &ShardName, removal: Removal) {
         self.seen = self.seen.max(removal.meta.lsn());
         if !self.is_unordered() && self.window.after().precedes_lsn(removal.meta.lsn()) {
             let kind = if removal.is_delete { ChangeKind::Delete } else { ChangeKind::Truncate };
@@ -164,12 +191,11 @@ impl<'a, 'm> Walk<'a, 'm> {
                 removal.meta.get(),
             ));
         }
-        self.check_gap(name, removal)
     }
 
     /// Call it after the visits. An expired tombstone leaves no name to report (T7). Deletions up to `began` do not count.
-    pub(super) fn check_expiry(&mut self, prefix: &str, began: Lsn) {
-        let (Expired { deletion, lsn }, after) = (self.log.expired(prefix), self.window.after());
+    pub(super) fn check_expiry(&mut self, Expired { deletion, lsn }: Expired, began: Lsn) {
+        let after = self.window.after();
         if lsn > after.accepted
             && deletion.get().is_some_and(|deletion| deletion.lsn > began && after.precedes(deletion))
         {
@@ -211,8 +237,13 @@ impl<'a, 'm> Walk<'a, 'm> {
     /// The changes, and the visited shards that may have later ones. `None` if the read takes more effort.
     pub(super) fn finish(self) -> Option<(Sorted, Schedule)> {
         let meta_since = self.log.features().meta_since.filter(|_| !self.is_incomplete)?;
+        let was_accepted = self.window.after().accepted;
         // O2: the entries without an LSN are those before the format record, so their positions depend on it.
         let mut sorted = self.window.finish(meta_since, self.accepted.max(meta_since));
+        // T8: only this stream has the kept tombstones. A position that accepted their expiry would skip their deletions.
+        if let Some(owed) = self.kept.into_iter().filter(|lsn| *lsn > sorted.end.lsn).min() {
+            sorted.end.accepted = sorted.end.accepted.min(owed.max(was_accepted));
+        }
         (sorted.gap, sorted.end.seen) = (self.gap, self.seen);
         sorted.hides_deletion = self.hides_deletion;
         let due = if sorted.end.lsn >= self.end { self.newer } else { self.due };
@@ -326,35 +357,40 @@ impl<'a, 'm> Walk<'a, 'm> {
     }
 
     fn check_gap(&mut self, name: &ShardName, mut removal: Removal) -> io::Result<()> {
-        let lsn = removal.meta.lsn();
-        if !may_be_gap(self.window.after(), name, &removal) {
-            return Ok(());
+        let mut is_certain = removal.is_exact || removal.follows(self.window.after());
+        let is_doubtful = !is_certain && may_be_gap(self.window.after(), name, &removal);
+        if is_doubtful && !self.precedes_feed(&removal) && self.log.store().is_some() {
+            if let Some((_, entry)) = self.read_cold(removal.lookup(name))?.pop() {
+                self.log.correct_removal(name, removal, entry);
+                removal = removal.corrected(entry);
+            } else if let Some(now) = self.log.removal(name.as_str()).filter(|now| *now != removal) {
+                // Compaction drops the entry only after the removal is corrected or superseded.
+                return self.check_gap(name, now);
+            }
+            is_certain = removal.is_exact;
         }
-        let precedes_feed = *self.window.after() == Cursor::default() && lsn <= self.end;
-        if !precedes_feed {
-            let mut is_certain = removal.is_exact || removal.follows(self.window.after());
-            if !is_certain && self.log.store().is_some() {
-                if let Some((_, entry)) = self.read_cold(removal.lookup(name))?.pop() {
-                    self.log.correct_removal(name, removal, entry);
-                    removal = removal.corrected(entry);
-                } else if let Some(now) = self.log.removal(name.as_str()).filter(|now| *now != removal) {
-                    // Compaction drops the entry only after the removal is corrected or superseded.
-                    return self.check_gap(name, now);
-                }
-                is_certain = removal.is_exact;
-            }
-            if !may_be_gap(self.window.after(), name, &removal) {
-                return Ok(());
-            }
+        self.accept(name, removal, is_certain);
+        Ok(())
+    }
+
+    fn precedes_feed(&self, removal: &Removal) -> bool {
+        *self.window.after() == Cursor::default() && removal.meta.lsn() <= self.end
+    }
+
+    /// Reports a removal as a gap if it may be one, and accepts it.
+    fn accept(&mut self, name: &ShardName, removal: Removal, is_certain: bool) {
+        if !may_be_gap(self.window.after(), name, &removal) {
+            return;
+        }
+        if !self.precedes_feed(&removal) {
             let gap = self.gap.get_or_insert_default();
             gap.shards.extend((gap.shards.len() < GAP_SHARDS_MAX).then(|| (name.clone(), removal.last)));
             (gap.shard_count, gap.is_certain) = (gap.shard_count + 1, gap.is_certain || is_certain);
         }
         // The walk may have missed other removals after the end, so none of those is accepted yet.
-        if lsn <= self.end {
-            self.accepted = self.accepted.max(lsn);
+        if removal.meta.lsn() <= self.end {
+            self.accepted = self.accepted.max(removal.meta.lsn());
         }
-        Ok(())
     }
 }
 

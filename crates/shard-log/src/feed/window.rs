@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use headwater_protocol::feed::{Cursor, FeedChange, SHARED_BYTES_MIN};
+use headwater_protocol::feed::{ChangeKind, Cursor, FeedChange, SHARED_BYTES_MIN};
 use headwater_protocol::{EntryMeta, Lsn};
 
 use super::Sorted;
@@ -167,6 +167,8 @@ impl<'a> Window<'a> {
             }
             self.drop_past_end();
             self.changes.sort_by_cached_key(|change| (change.lsn(), change.meta.map(|meta| meta.step)));
+            // T8: a tombstone that expires during a walk can be found twice.
+            self.changes.dedup_by(|a, b| a.kind == ChangeKind::Delete && a == b);
             Cursor::after_lsn(self.end)
         };
         (end.accepted, end.since_ms) =

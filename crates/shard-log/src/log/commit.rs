@@ -61,7 +61,14 @@ impl ShardLog {
                 watched.push(step.shard.clone());
             }
             change.applied(lsn);
-            match self.apply_step((step, meta), lsn, count, hash, map, &mut names) {
+            let name = step.shard.clone();
+            let name_count = self.count_names(&names);
+            let applied = self.apply_step((step, meta), lsn, count, hash, map, &mut names);
+            self.index_name(&name, name_count, &names, &mut change);
+            if !is_expiry {
+                change.applied_to(&name, lsn);
+            }
+            match applied {
                 Err(Violation::NeverWritten { .. }) if may_lack_shards => Ok(()),
                 applied => applied.map(|entries| removed.extend(entries)),
             }
@@ -102,10 +109,12 @@ impl ShardLog {
         let hash = hash_of(name.as_str());
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
+        let count = self.count_names(&names);
         self.remove_tombstone(&name, hash, &mut map);
         self.unpack(&name, hash, &mut map, &mut names);
         let removed = self.delete(&name, Tombstone { head, lsn }, None, hash, &mut map, &mut names);
-        change.applied(lsn);
+        self.index_name(&name, count, &names, &mut change);
+        change.applied_to(&name, lsn);
         self.watches.note(&name, lsn);
         drop((map, change, names));
         self.watches.wake(&name);
@@ -230,6 +239,7 @@ impl ShardLog {
     pub(super) fn note_disappearance(&self, lsn: Lsn) {
         self.created.fetch_max(lsn.get(), Ordering::Relaxed);
         self.deleted.fetch_max(lsn.get(), Ordering::Relaxed);
+        self.deletions.notify_waiters();
     }
 
     /// Removes any active shard, and returns the entries below its head.

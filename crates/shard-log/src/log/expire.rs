@@ -7,7 +7,7 @@ use headwater_protocol::{EntryMeta, Lsn, ShardName};
 use super::{ShardLog, free};
 use crate::map::hash_of;
 use crate::memory::tombstone_memory;
-use crate::{Expired, Step, Violation};
+use crate::{Expired, Removal, Step, Violation};
 
 impl ShardLog {
     /// The LSN of the last expiry of a tombstone, or 0. It takes no lock.
@@ -33,7 +33,7 @@ impl ShardLog {
 
     /// Installs one of a checkpoint's [scopes](ShardLog::expired_scopes).
     pub fn install_expired(&self, scope: &[u8], expired: Expired) {
-        self.note_expiry(scope, expired);
+        self.note_expiry(scope, expired, None);
         self.begin_change().applied(expired.lsn);
     }
 
@@ -49,12 +49,15 @@ impl ShardLog {
             return;
         }
         let hash = hash_of(name.as_str());
-        let (mut names, change, mut map) = (self.names.write(), self.begin_change(), self.map(hash).write());
+        let (mut names, mut change, mut map) =
+            (self.names.write(), self.begin_change(), self.map(hash).write());
+        let count = self.count_names(&names);
         self.note_disappearance(whole);
         self.remove_tombstone(name, hash, &mut map);
         self.unpack(name, hash, &mut map, &mut names);
         map.take_removal(hash, name.as_str());
         let removed = self.remove_shard(name, hash, &mut map, &mut names);
+        self.index_name(name, count, &names, &mut change);
         self.watches.note(name, Lsn::ZERO);
         drop((map, change, names));
         self.watches.wake(name);
@@ -72,19 +75,20 @@ impl ShardLog {
         let Some((tombstone, removal)) = found.filter(|(tombstone, _)| tombstone.head == last) else {
             return Err(Violation::NeverWritten { shard });
         };
-        let deletion = removal.map(|removal| removal.meta).filter(|meta| meta.lsn() == tombstone.lsn);
+        let removal = removal.filter(|removal| removal.meta.lsn() == tombstone.lsn);
+        let deletion = removal.map_or(EntryMeta::new(tombstone.lsn, 0, 0).into(), |removal| removal.meta);
         // T7: before the tombstone disappears.
-        self.note_expiry(
-            &scope,
-            Expired::new(deletion.unwrap_or(EntryMeta::new(tombstone.lsn, 0, 0).into()), lsn),
-        );
+        self.note_expiry(&scope, Expired::new(deletion, lsn), removal.map(|removal| (&shard, removal)));
         self.packed.write().deleted.remove(shard.as_str());
         self.names_memory.fetch_sub(tombstone_memory(&shard), Relaxed);
         Ok(())
     }
 
-    fn note_expiry(&self, scope: &[u8], expired: Expired) {
-        self.scopes.lock().add(scope, expired);
+    fn note_expiry(&self, scope: &[u8], expired: Expired, tombstone: Option<(&ShardName, Removal)>) {
+        let mut scopes = self.scopes.lock();
+        scopes.add(scope, expired);
+        scopes.tell_keepers(scope, expired, tombstone);
+        drop(scopes);
         self.assume_expiry(expired.lsn);
         self.note_disappearance(expired.lsn);
     }

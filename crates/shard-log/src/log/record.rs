@@ -84,6 +84,7 @@ impl RecordApplier<'_> {
 
     /// Applies an [erasure record](ShardLog::erasure).
     pub fn start_erasure(self) {
+        self.log.receipts().erase_names(self.lsn);
         self.log.erasure.fetch_max(self.lsn.get(), SeqCst);
         // A feed that starts now is after it.
         self.log.begin_change().applied(self.lsn);

@@ -22,6 +22,11 @@ impl ShardLog {
 
     /// Installs a checkpoint's removal, unless the shard has a later one.
     pub fn install_removal(&self, name: &ShardName, removal: Removal) {
+        self.changing.write().note(name.as_str(), removal.meta.lsn());
+        self.store_removal(name, removal);
+    }
+
+    fn store_removal(&self, name: &ShardName, removal: Removal) {
         let hash = hash_of(name.as_str());
         let mut map = self.map(hash).write();
         if map.get(hash, name.as_str()).is_some() {
@@ -36,7 +41,7 @@ impl ShardLog {
     /// Sets the metadata of the last entry of `removal`, unless the shard has had a later one.
     pub fn correct_removal(&self, name: &ShardName, removal: Removal, entry: PackedMeta) {
         if self.removal(name.as_str()) == Some(removal) && removal.lsns().contains(&entry.lsn()) {
-            self.install_removal(name, removal.corrected(entry));
+            self.store_removal(name, removal.corrected(entry));
         }
     }
 

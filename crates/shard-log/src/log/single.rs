@@ -39,7 +39,7 @@ impl ShardLog {
                 Ok(size) => self.count(size),
                 Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
             }
-            change.applied(lsn);
+            change.applied_to(&name, lsn);
             let watched = self.watches.note(&name, lsn);
             drop((map, change));
             watched
@@ -66,6 +66,7 @@ impl ShardLog {
     ) -> Result<bool, Violation> {
         let (mut names, mut change, mut map) =
             (self.names.write(), self.begin_change(), self.map(hash).write());
+        let count = self.count_names(&names);
         if self.has_evicted() || self.packed_tombstone(name.as_str()).is_some() {
             let step = Step::adding(StepKind::Append, name.clone(), seqno, data);
             self.apply_step((step, meta), lsn, 1, hash, &mut map, &mut names)?;
@@ -78,7 +79,8 @@ impl ShardLog {
             self.count_shard(name, &shard);
             self.insert(name, shard, hash, &mut map, &mut names);
         }
-        change.applied(lsn);
+        self.index_name(name, count, &names, &mut change);
+        change.applied_to(name, lsn);
         Ok(self.watches.note(name, lsn))
     }
 
@@ -106,7 +108,7 @@ impl ShardLog {
         } else if let Some(removal) = removal {
             map.set_removal(hash, &name, removal);
         }
-        change.applied(lsn);
+        change.applied_to(&name, lsn);
         let watched = self.watches.note(&name, lsn);
         drop((map, change));
         if watched {

@@ -7,14 +7,15 @@ use parking_lot::RwLockReadGuard;
 
 use super::ShardLog;
 use super::states::States;
+use crate::change_index::ChangeIndex;
 use crate::names::Names;
 
 /// The state between two records.
 ///
 /// Nothing is applied while it exists. Drop it within about a millisecond, and do not call the log meanwhile.
 pub struct Snapshot<'a> {
-    names: RwLockReadGuard<'a, Names>,
-    _changing: RwLockReadGuard<'a, ()>,
+    pub(super) names: RwLockReadGuard<'a, Names>,
+    pub(super) index: RwLockReadGuard<'a, ChangeIndex>,
     pub(super) states: States<'a>,
 }
 
@@ -22,8 +23,8 @@ impl ShardLog {
     /// Pauses applying, so that several reads see the same state.
     pub fn snapshot(&self) -> Snapshot<'_> {
         let names = self.names.read();
-        let changing = self.changing.read();
-        Snapshot { names, _changing: changing, states: States::while_paused(self) }
+        let index = self.changing.read();
+        Snapshot { names, index, states: States::while_paused(self) }
     }
 }
 

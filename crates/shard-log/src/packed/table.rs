@@ -146,12 +146,13 @@ impl<T: Pack> Table<T> {
     }
 
     /// The sorted names from `first` on.
-    pub(crate) fn names<'a>(&'a self, first: Bound<&'a str>) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn names<'a>(&'a self, first: Bound<&str>) -> impl Iterator<Item = &'a str> + use<'a, T> {
         let (Included(name) | Excluded(name)) = first else { return self.names(Included("")) };
         let start = self.block_for(name.as_bytes()).map_or(&[][..], Block::first);
         let blocks = self.blocks.range::<[u8], _>((Included(start), Unbounded));
-        let names = blocks.flat_map(|block| rows(&block.rows)).map(|(name, _)| text(name));
-        names.skip_while(move |other| *other < name || first == Excluded(*other))
+        let mut names = blocks.flat_map(|block| rows(&block.rows)).map(|(name, _)| text(name)).peekable();
+        while names.next_if(|other| *other < name || first == Excluded(*other)).is_some() {}
+        names
     }
 
     pub(crate) fn last_name(&self) -> Option<&str> {

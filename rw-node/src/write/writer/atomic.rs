@@ -83,7 +83,9 @@ impl Writer {
                     (shard.map(|shard| shard.head), shard.is_some_and(|shard| shard.deleted));
                 let lsn = lsn.max(after);
                 let conflict = Outcome::Conflict { condition: index, head, deleted, lsn };
-                return Ok(Decided::observed(Reply::Commit(conflict), lsn));
+                // I5: a prefix that has changed since an LSN stays so.
+                let is_final = matches!(condition, Condition::PrefixUnchanged { .. });
+                return Ok(Decided { is_final, ..Decided::observed(Reply::Commit(conflict), lsn) });
             }
         }
         Ok(match <[Operation; 1]>::try_from(operations) {

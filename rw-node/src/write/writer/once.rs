@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use headwater_node::Reply;
 use headwater_protocol::commit::{Effect, Outcome};
+use headwater_protocol::internal::id_used_by;
 use headwater_protocol::receipt::{FORMAT_3_STEPS_MAX, Fingerprint, IdKind, Key, Receipt, WriteResult};
 use headwater_protocol::{Error, Lsn, Seqno};
 use headwater_shard_log::Step;
@@ -18,6 +19,8 @@ pub(crate) struct WriteId {
     pub(crate) kind: IdKind,
     pub(crate) key: Key,
     pub(crate) fingerprint: Fingerprint,
+    /// The fingerprint with the LSNs of its prefix conditions, which the receipts of earlier releases have (I5).
+    pub(crate) exact_fingerprint: Fingerprint,
     pub(crate) since: Option<Lsn>,
     pub(crate) is_retry: bool,
 }
@@ -72,10 +75,10 @@ impl Writer {
         }
         let mut committed = self.log.receipts();
         match state.receipts.find(id.kind, &id.key).or_else(|| committed.find(id.kind, &id.key)) {
-            Some((receipt, lsn)) if receipt.fingerprint == id.fingerprint => {
+            Some((receipt, lsn)) if [id.fingerprint, id.exact_fingerprint].contains(&receipt.fingerprint) => {
                 Some(Decided::repeated(reply(receipt.result, lsn), lsn))
             }
-            Some((_, lsn)) => Some(Decided::observed(Error::id_reused(), lsn)),
+            Some((receipt, lsn)) => Some(Decided::observed(id_used_by(&receipt.result, lsn), lsn)),
             None if id.since.is_none_or(|since| since >= committed.horizon(id.kind)) => None,
             // I3: the receipt of another attempt would be above `since`, so it may have been dropped.
             None if id.is_retry => Some(Decided::refused(Error::id_expired())),
@@ -89,6 +92,7 @@ impl Writer {
     fn make_final(&self, state: &mut State, decided: Decided, submission: Submission) -> Decided {
         match decided.basis {
             Basis::Record => Decided { reply: decided.reply.recorded(false), ..decided },
+            Basis::State if decided.is_final => Decided { reply: decided.reply.recorded(false), ..decided },
             Basis::State => {
                 let result = result(decided.reply);
                 match state.append_steps(

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Effect, Operation};
-use headwater_protocol::text::Name;
+use headwater_protocol::internal::operation_failed;
 use headwater_protocol::{Error, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 
@@ -41,8 +41,8 @@ pub(super) fn plan(
             Error::InvalidArgument(ref why) if error.is_shard_deleted() => {
                 Error::InvalidArgument(format!("{why} (the commit's operation at index {index})"))
             }
-            Error::InvalidArgument(why) => misfit(index, &shard, &why),
-            error => misfit(index, &shard, &error.to_string()),
+            Error::InvalidArgument(why) => operation_failed(index, &shard, &why),
+            error => operation_failed(index, &shard, &error.to_string()),
         })?;
         let Some(step) = step else {
             plan.effects.push(Effect::Removed(0));
@@ -53,13 +53,6 @@ pub(super) fn plan(
         plan.steps.push(step);
     }
     Ok(plan)
-}
-
-fn misfit(index: usize, shard: &ShardName, why: &str) -> Error {
-    let shard = Name(shard.as_str());
-    Error::InvalidArgument(format!(
-        "the commit's operation at index {index}, on shard {shard}, failed: {why}"
-    ))
 }
 
 /// The step of one operation; none if it changes nothing.

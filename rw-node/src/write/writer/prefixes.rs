@@ -1,17 +1,13 @@
-//! Checks a commit's prefix conditions. They may cover many shards, so most of the work precedes the writer lock.
+//! Checks a commit's prefix conditions. It visits only shards that may have changed (C5), mostly before the writer lock.
 
 use std::sync::Arc;
 
 use headwater_protocol::commit::Condition;
-use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::{PrefixWatch, ShardLog, View, Whole};
+use headwater_protocol::{Lsn, ShardName};
+use headwater_shard_log::internal::changed_names;
+use headwater_shard_log::{ShardLog, Snapshot, View, Whole};
 
 use super::State;
-
-/// The most shards that one step reads. No record can be applied during a step.
-const STEP_SHARDS: u32 = 500;
-/// The shards that one commit's checks may visit.
-const VISITS_MAX: usize = 1_000_000;
 
 /// The checks of one commit.
 pub(crate) struct PrefixChecks {
@@ -19,9 +15,6 @@ pub(crate) struct PrefixChecks {
     checks: Vec<Check>,
     /// The number of `checks` that are complete.
     completed: usize,
-    /// The shard after which the check in progress resumes.
-    after: Option<ShardName>,
-    visits: usize,
 }
 
 struct Check {
@@ -29,22 +22,48 @@ struct Check {
     index: u32,
     prefix: String,
     since: Lsn,
-    /// The LSN of a visible change that violates the condition.
-    violation: Option<Lsn>,
-    /// Notes whether anything becomes visible between the first step and the writer lock.
-    changes: Option<PrefixWatch>,
+    search: Search,
+    /// The LSN of the state at the search's first step.
+    began: Option<Lsn>,
+}
+
+/// A search for a visible change under a prefix.
+#[derive(Default)]
+struct Search {
+    /// The shard after which it resumes.
+    after: Option<ShardName>,
+    found: Option<Lsn>,
+}
+
+impl Search {
+    /// Looks for a change after `since` in the next block of names that may have one. Returns whether it has finished.
+    fn step(&mut self, snapshot: &Snapshot<'_>, prefix: &str, since: Lsn) -> bool {
+        if snapshot.lsn() <= since {
+            return true;
+        }
+        let after = self.after.as_ref().map(ShardName::as_str);
+        let (mut names, more) = changed_names(snapshot, prefix, after, since.advance(1), 1);
+        let mut lsns = names.iter().filter_map(|name| Some(snapshot.info(name, |_| false)?.lsn));
+        self.found = lsns.find(|lsn| *lsn > since);
+        self.after = names.pop();
+        self.found.is_some() || !more
+    }
 }
 
 impl PrefixChecks {
     pub(super) fn new(log: &Arc<ShardLog>, conditions: &[Condition]) -> PrefixChecks {
         let check = |(index, condition): (u32, &Condition)| match condition {
-            Condition::PrefixUnchanged { prefix, since } => {
-                Some(Check { index, prefix: prefix.clone(), since: *since, violation: None, changes: None })
-            }
+            Condition::PrefixUnchanged { prefix, since } => Some(Check {
+                index,
+                prefix: prefix.clone(),
+                since: *since,
+                search: Search::default(),
+                began: None,
+            }),
             _ => None,
         };
         let checks = (0..).zip(conditions).filter_map(check).collect();
-        PrefixChecks { log: log.clone(), checks, completed: 0, after: None, visits: 0 }
+        PrefixChecks { log: log.clone(), checks, completed: 0 }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -55,43 +74,36 @@ impl PrefixChecks {
         self.completed == self.checks.len()
     }
 
-    /// Visits the next few shards.
-    pub(crate) fn step(&mut self, view: View<'_, Whole>) -> Result<(), Error> {
-        let Some(Check { prefix, since, violation, changes, .. }) = self.checks.get_mut(self.completed)
-        else {
-            return Ok(());
+    /// Visits the next few shards. No record can be applied meanwhile.
+    pub(crate) fn step(&mut self, view: View<'_, Whole>) {
+        let Some(Check { prefix, since, search, began, .. }) = self.checks.get_mut(self.completed) else {
+            return;
         };
-        changes.get_or_insert_with(|| view.flag_prefix(prefix));
-        let (snapshot, after) = (view.snapshot(), self.after.take());
-        if snapshot.lsn() > *since {
-            let (mut names, more) =
-                snapshot.names(prefix, after.as_ref().map(ShardName::as_str), STEP_SHARDS, true);
-            let mut lsns = names.iter().filter_map(|name| Some(snapshot.info(name, |_| false)?.lsn));
-            *violation = lsns.find(|lsn| lsn > since);
-            if violation.is_none() && more {
-                (self.visits, self.after) = (self.visits + names.len(), names.pop());
-            }
-        }
-        if self.visits >= VISITS_MAX {
-            let why = format!("the commit's prefix conditions cover more than {VISITS_MAX} shards");
-            return Err(Error::InvalidArgument(why));
-        }
-        self.completed += usize::from(self.after.is_none());
-        Ok(())
+        let snapshot = view.snapshot();
+        began.get_or_insert(snapshot.lsn());
+        self.completed += usize::from(search.step(&snapshot, prefix, *since));
     }
 
     /// The LSN of a change that violates the condition at `index`. Call it under the writer lock.
     ///
-    /// A record is applied before it leaves `tentative`, so the scan, `tentative` or the prefix watch has every change.
+    /// A record is applied before it leaves `tentative`, so one of the searches or `tentative` has every change.
     pub(super) fn violation(&self, index: u32, state: &State) -> Option<Lsn> {
         let check = self.checks[..self.completed].iter().find(|check| check.index == index);
-        let Check { prefix, since, violation, changes, .. } = check.expect("the checks are complete");
+        let Check { prefix, since, search, began, .. } = check.expect("the checks are complete");
         let tentative = state.tentative.iter().filter(|(shard, _)| shard.as_str().starts_with(prefix));
-        let has_changed = || changes.as_ref().is_some_and(|changes| !changes.is_quiet());
-        violation
+        search
+            .found
             .or_else(|| tentative.map(|(_, shard)| shard.lsn).find(|lsn| lsn > since))
-            // T7: the scan has found no name for such a deletion.
+            .or_else(|| self.recent_change(prefix, began.unwrap_or_default().max(*since)))
+            // T7: the searches have found no name for such a deletion.
             .or_else(|| Some(self.log.expired(prefix).deletion.lsn()).filter(|lsn| lsn > since))
-            .or_else(|| has_changed().then(|| self.log.snapshot().lsn()))
+    }
+
+    /// A visible change after `since`. That LSN is recent, so only the blocks at the prefix's ends are visited in vain.
+    fn recent_change(&self, prefix: &str, since: Lsn) -> Option<Lsn> {
+        let snapshot = self.log.snapshot();
+        let mut search = Search::default();
+        while !search.step(&snapshot, prefix, since) {}
+        search.found
     }
 }

@@ -1,5 +1,7 @@
 //! T6 and T7: tombstones expire, and their names can be reused.
 
+use std::path::PathBuf;
+
 use headwater_client::{ChangeKind, Outcome, PrefixCursor, PrefixEvent, PrefixWatch, SnapshotReader};
 use headwater_embedded::Replica;
 use headwater_protocol::Lsn;
@@ -10,7 +12,8 @@ use tokio_postgres::IsolationLevel;
 use tokio_postgres::error::SqlState;
 
 use super::*;
-use crate::fixtures::feed::{next, read};
+use crate::fixtures::erase::files_with;
+use crate::fixtures::feed::{next, read, take};
 use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
 
 fn expiring(prefix: &str) -> RetentionPolicy {
@@ -247,4 +250,82 @@ async fn tombstone_ages_and_erasing_need_log_format_4() {
     {
         assert!(error.to_string().contains("log format 4"), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o6_a_quiet_position_passes_the_deletions_of_other_prefixes_before_they_expire() {
+    let cluster = Cluster::start(&[FREQUENT_RETENTION, STATE_ONLY], &[]).await;
+    let client = cluster.unrecorded_client().await;
+    set(&client, policy("tenants/").with_tombstone_age(Duration::from_secs(3600))).await;
+    for shard in ["tenants/a/1", "tenants/b/1", "unlimited/1"] {
+        write(&client, shard, "", 1).await;
+    }
+    let mut open = client.feed("tenants/a/", FeedStart::Beginning, Strong);
+    take(&mut open, 1).await;
+    let deleted = client.delete(&name("tenants/b/1")).await.unwrap().lsn;
+    let renewed = next(&mut open).await.unwrap().position;
+    let caught_up = async |prefix| {
+        let mut feed = client.feed(prefix, FeedStart::Beginning, Strong);
+        loop {
+            let batch = next(&mut feed).await.unwrap();
+            if batch.caught_up {
+                return batch.position;
+            }
+        }
+    };
+    let positions = [renewed, caught_up("tenants/a/").await];
+    assert!(caught_up("unlimited/").await.lsn() < deleted, "a failover could invalidate it for nothing");
+    set(&client, expiring("tenants/")).await;
+    expired(&client, "tenants/b/1").await;
+    write(&client, "tenants/a/2", "", 1).await;
+    for position in positions {
+        assert_eq!(read(&client, "tenants/a/", FeedStart::After(position)).await.len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn c5_entries_and_tombstones_expire_in_time_among_shards_that_a_pass_skips() {
+    let cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
+    let client = cluster.unrecorded_client().await;
+    for first in (0..3000).step_by(100) {
+        let create = |commit: Commit, n| commit.append(&name(&format!("s/{n}")), "");
+        committed(&client, (first..first + 100).fold(Commit::new(), create)).await;
+    }
+    let age = Duration::from_secs(1);
+    set(&client, policy("s/").with_max_age(age).with_max_entries(2).with_tombstone_age(age)).await;
+    pass(&cluster.rw).await;
+    write(&client, "s/1000", "", 1).await;
+    write(&client, "s/2000", "", 5).await;
+    client.delete(&name("s/500")).await.unwrap();
+    expired(&client, "s/500").await;
+    until(&cluster.rw, "only the heads remain", |status| status.removed_entries == 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn x5_no_receipt_keeps_an_erased_name_unreported() {
+    let mut cluster = Cluster::start_of_equals(&[FREQUENT_RETENTION], &["tcp"]).await;
+    let client = cluster.unrecorded_client().await;
+    let shard = name("customers/someone@example.com");
+    for (sequence, shard) in (0..).zip([&shard, &name("kept")]) {
+        client.append_once(&name("billing"), sequence, shard, "".into()).await.unwrap();
+    }
+    let late = async || {
+        let misfit = Commit::new().append(&name("kept"), "").recreate(&shard, seqno(0), "");
+        let append = client.with_request_id("append").append(&shard, "".into()).await.unwrap_err();
+        (append.deleted_head(), client.with_request_id("commit").commit(&misfit).await.unwrap_err().code())
+    };
+    client.delete(&shard).await.unwrap();
+    let results = late().await;
+    set(&client, expiring("customers/")).await;
+    expired(&client, shard.as_str()).await;
+    let report = cluster.rw.cli("erase").expect_json(1).await;
+    assert!(report["copies"][0]["why"].as_str().unwrap().contains("1 producer"), "{report}");
+
+    client.truncate(&name("billing"), seqno(1)).await.unwrap();
+    cluster.rw.cli("erase").expect_json(0).await;
+    for node in cluster.nodes() {
+        assert_eq!(files_with(&node.data_dir(), shard.as_str().as_bytes()), [] as [PathBuf; 0]);
+    }
+    cluster.rw.restart().await;
+    assert_eq!(late().await, results);
 }

@@ -14,7 +14,7 @@ impl Unflushed {
             Err(error) => return (Err(error), Lsn::ZERO),
         };
         while !prefixes.is_complete() {
-            prefixes.step(self.log.blocking_view(Whole)).unwrap();
+            prefixes.step(self.log.blocking_view(Whole));
         }
         let decided = self.writer.commit(commit, prefixes, LOCAL);
         let result = match decided.reply {
@@ -180,12 +180,12 @@ fn a_prefix_check_in_steps_sees_a_change_behind_it() {
         let mut commit = Commit::new();
         commit.conditions.push(Condition::PrefixUnchanged { prefix: "p/".into(), since });
         let mut prefixes = test.writer.prepare(&commit).unwrap();
-        prefixes.step(test.log.blocking_view(Whole)).unwrap();
+        prefixes.step(test.log.blocking_view(Whole));
         assert!(!prefixes.is_complete());
         test.cas(changed, Some(0));
         test.make_visible();
         while !prefixes.is_complete() {
-            prefixes.step(test.log.blocking_view(Whole)).unwrap();
+            prefixes.step(test.log.blocking_view(Whole));
         }
         let reply = test.writer.commit(commit, prefixes, LOCAL).reply;
         assert_eq!(matches!(reply, Reply::Commit(Outcome::Committed { .. })), holds, "{reply:?}");

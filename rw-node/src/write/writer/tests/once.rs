@@ -14,7 +14,15 @@ impl Unflushed {
     /// The first attempt of a call that begins now.
     fn id(&self, number: u128) -> WriteId {
         let (key, since) = (number.to_le_bytes(), Some(self.wal.appended()));
-        WriteId { kind: IdKind::Generated, key, fingerprint: Fingerprint::default(), since, is_retry: false }
+        let fingerprint = Fingerprint::default();
+        WriteId {
+            kind: IdKind::Generated,
+            key,
+            fingerprint,
+            exact_fingerprint: fingerprint,
+            since,
+            is_retry: false,
+        }
     }
 
     fn attempt(&self, action: Action, id: WriteId) -> Decided {
@@ -76,4 +84,14 @@ fn i3_no_attempt_is_executed_after_its_receipt_was_dropped() {
     test.expire_all_ids();
     assert_eq!(test.append(overtaken).basis, Basis::Request);
     assert_eq!(test.append(retry(test.id(4))).basis, Basis::Record);
+}
+
+#[test]
+fn i5_a_receipt_of_an_earlier_release_still_matches() {
+    let test = in_format_4();
+    let exact = Fingerprint::of_begin(&name("a"), Seqno::ZERO, b"");
+    let first = test.append(WriteId { fingerprint: exact, exact_fingerprint: exact, ..test.id(1) });
+    let again = test.append(retry(WriteId { exact_fingerprint: exact, ..test.id(1) }));
+    assert_eq!(again.reply, first.reply.recorded(true));
+    assert!(test.append(retry(test.id(1))).reply.error().is_some_and(Error::is_id_reused));
 }
