@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -16,38 +18,35 @@ T = TypeVar("T")
 class Pool(Generic[T]):
     """Lends up to `limit` items. It creates one only while all others are lent, and serves waiters in order.
 
-    Invariant: no item is idle while anyone waits.
+    Whoever pops an item from `idle` owns it, so a hot path needs no lock: it pops an item, appends it when it is done,
+    and then calls `dispatch` if there are `waiters`.
     """
 
     def __init__(self, limit: int, create: Callable[[], T]) -> None:
         self.limit = limit
-        self.lock = threading.Lock()
         self.idle: list[T] = []
-        """The most recently returned item is last. Hold `lock` to use them."""
+        self.waiters: deque[Future[T]] = deque()
+        self._lock = threading.Lock()
         self._create = create
         self._count = 0
-        self._waiters: deque[Future[T]] = deque()
-        self._all_returned: threading.Event | None = None
 
-    def take(self) -> T | None:
-        """An item, unless all are lent."""
-        with self.lock:
-            if self.idle:
-                return self.idle.pop()
-            if self._count < self.limit:
-                self._count += 1
-                return self._create()
-        return None
+    def grow(self) -> T | None:
+        """Lends a new item, unless the limit is reached."""
+        with self._lock:
+            if self._count == self.limit:
+                return None
+            self._count += 1
+        return self._create()
 
-    def give(self, item: T) -> None:
-        """Takes an item back. Hold `lock`."""
-        while self._waiters:
-            if (waiter := self._waiters.popleft()).set_running_or_notify_cancel():
-                waiter.set_result(item)
-                return
-        self.idle.append(item)
-        if self._all_returned is not None and len(self.idle) == self._count:
-            self._all_returned.set()
+    def dispatch(self) -> None:
+        """Lends the idle items to the waiters."""
+        with self._lock, suppress(IndexError):
+            while self.waiters:
+                item = self.idle.pop()
+                if (waiter := self.waiters.popleft()).set_running_or_notify_cancel():
+                    waiter.set_result(item)
+                else:
+                    self.idle.append(item)
 
     def wait(self, timeout: float) -> T:
         """Waits for an item, or raises `TimeoutError`."""
@@ -71,28 +70,28 @@ class Pool(Generic[T]):
             raise
 
     def wait_until_idle(self, timeout: float) -> None:
-        """Waits until no item is lent, for at most `timeout` seconds. Only one thread may call it."""
-        returned = threading.Event()
-        with self.lock:
-            if len(self.idle) == self._count:
-                return
-            self._all_returned = returned
-        returned.wait(min(timeout, threading.TIMEOUT_MAX))
-        self._all_returned = None
+        """Waits until no item is lent, for at most `timeout` seconds."""
+        deadline = monotonic() + timeout
+        items: list[T] = []
+        with suppress(TimeoutError):
+            while len(items) + len(self.idle) < self._count:
+                items.append(self.wait(deadline - monotonic()))
+        self.idle.extend(items)
+        self.dispatch()
 
     def _enqueue(self) -> Future[T]:
         from concurrent.futures import Future  # Few programs need it, and it is slow to load.
 
         waiter: Future[T] = Future()
-        with self.lock:
-            self._waiters.append(waiter)
-            if self.idle:
-                self.give(self.idle.pop())
+        with self._lock:
+            self.waiters.append(waiter)
+        self.dispatch()
         return waiter
 
     def _abandon(self, waiter: Future[T]) -> None:
-        with self.lock:
+        with self._lock:
             if not waiter.cancel():
-                self.give(waiter.result())
-            elif waiter in self._waiters:
-                self._waiters.remove(waiter)
+                self.idle.append(waiter.result())
+            elif waiter in self.waiters:
+                self.waiters.remove(waiter)
+        self.dispatch()

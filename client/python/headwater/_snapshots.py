@@ -17,7 +17,7 @@ with suppress(ImportError):
         """It closes with its last reference, because another thread may be using it when the view stops."""
 
         is_reader = False
-        """A reader ignores `commit`, `rollback` and the end of `with`, which would end its snapshot."""
+        """A reader ignores `commit`, `rollback`, `close` and the end of `with`, which would end its snapshot."""
 
         def commit(self) -> None:
             if not self.is_reader:
@@ -27,12 +27,16 @@ with suppress(ImportError):
             if not self.is_reader:
                 super().rollback()
 
+        def close(self) -> None:
+            if not self.is_reader:
+                super().close()
+
         def __exit__(self, *error: Any) -> Literal[False]:
             return False if self.is_reader else super().__exit__(*error)
 
         def __del__(self) -> None:
             with suppress(sqlite3.ProgrammingError):
-                self.close()
+                super().close()
 
 
 def end(db: sqlite3.Connection, statement: str) -> None:
@@ -53,12 +57,8 @@ class Reader:
 
     def end_snapshot(self) -> None:
         self.generation = 0
-        if self.db is not None:
-            try:
-                end(self.db, "ROLLBACK")
-            except sqlite3.Error:
-                # The application has closed it.
-                self.db = None
+        if (db := self.db) is not None:
+            end(db, "ROLLBACK")
 
 
 class Snapshots(Pool[Reader]):
@@ -73,13 +73,10 @@ class Snapshots(Pool[Reader]):
         super().__init__(limit, Reader)
         self._connect = connect
         self._is_current = is_current
-        self._generation = 1
+        self.generation = 1
 
     def begin(self, reader: Reader) -> sqlite3.Connection:
-        """The reader's connection, with a snapshot of the current state. No batch may be applied meanwhile."""
-        db = reader.db
-        if db is not None and reader.generation == self._generation and db.in_transaction:
-            return db
+        """Gives the reader a snapshot of the current state. No batch may be applied meanwhile."""
         reader.end_snapshot()
         # An unfinished cursor of an earlier read keeps its connection in that read's snapshot.
         if reader.db is None or not self._take_snapshot(reader.db):
@@ -90,31 +87,37 @@ class Snapshots(Pool[Reader]):
             if not self._take_snapshot(db):
                 raise ViewError("the view's file was replaced while the view was open")
             reader.db = db
-        reader.generation = self._generation
+        reader.generation = self.generation
         return reader.db
 
-    def release(self, reader: Reader) -> None:
-        with self.lock:
-            if reader.generation != self._generation:
-                reader.end_snapshot()
-            self.give(reader)
+    def tidy(self, reader: Reader) -> None:
+        """Ends the snapshot of an idle reader. It does nothing if a read has taken that meanwhile."""
+        try:
+            self.idle.remove(reader)
+        except ValueError:
+            return
+        try:
+            reader.end_snapshot()
+        finally:
+            self.idle.append(reader)
+            self.dispatch()
 
     def expire(self) -> None:
-        """Announces that the state is about to change."""
-        with self.lock:
-            self._generation += 1
-            for reader in self.idle:
-                if reader.generation:
-                    reader.end_snapshot()
+        """Announces that the state is about to change. A reader that is returned later sees the new generation."""
+        self.generation += 1
+        for reader in self.idle.copy():
+            if reader.generation:
+                self.tidy(reader)
 
     def clear(self) -> None:
-        """Drops the idle connections."""
+        """Drops the idle connections, once no read can begin."""
         self.expire()
-        with self.lock:
-            for reader in self.idle:
-                reader.db = None
+        for reader in self.idle.copy():
+            reader.db = None
 
     def _take_snapshot(self, db: sqlite3.Connection) -> bool:
         # The transaction's first query fixes its snapshot.
         db.execute("BEGIN")
-        return self._is_current(db)
+        if not (is_current := self._is_current(db)):
+            end(db, "ROLLBACK")
+        return is_current

@@ -62,7 +62,7 @@ class SQLiteState(ABC):
         return self.__position
 
     def apply(self, batch: Batch) -> None:
-        self._snapshots.expire()
+        self._view_snapshots.expire()
         self.__limit_wal()
         with _committing(self.__writer) as db:
             db.execute("BEGIN IMMEDIATE")
@@ -79,7 +79,7 @@ class SQLiteState(ABC):
         self.__position = batch.position
 
     def reset(self) -> None:
-        self._snapshots.expire()
+        self._view_snapshots.expire()
         with _committing(self.__writer) as db:
             drops = "".join(f"DROP {kind} IF EXISTS {name};" for kind, name in _tables(db))
             db.executescript(f"BEGIN IMMEDIATE; PRAGMA defer_foreign_keys = ON; {drops} {self.schema}")
@@ -97,7 +97,7 @@ class SQLiteState(ABC):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise ViewError(f"another view is using {self.path}; give each its own file") from error
-        self._snapshots = Snapshots(self.max_readers, self.__connect, self.__is_current)
+        self._view_snapshots = Snapshots(self.max_readers, self.__connect, self.__is_current)
         try:
             db = self.__writer = self.__connect()
             resources.callback(self.__close, lock, os.getpid())
@@ -110,7 +110,7 @@ class SQLiteState(ABC):
 
     def __close(self, lock: int, owner: int) -> None:
         if os.getpid() == owner:
-            self._snapshots.clear()
+            self._view_snapshots.clear()
             self.__writer.close()
             # A forked child has a copy of the descriptor, which would keep the lock.
             fcntl.flock(lock, fcntl.LOCK_UN)

@@ -18,6 +18,7 @@ T = TypeVar("T")
 
 class ViewState(Protocol):
     """What a view keeps current. `apply` and `reset` run on the view's own thread, and never during a read.
+    Only a `SQLiteState` changes meanwhile, because its reads have snapshots.
 
     Set `skips_gaps = True` if it depends only on entries that still exist, because it handles truncates and deletions.
     Otherwise, the view fails with `GapError` if an entry is removed before it arrives.
@@ -52,7 +53,7 @@ class _Applier(threading.Thread):
                 # The next view must not change the state during a read of this one.
                 self.raw.drain()
                 if isinstance(self.state, SQLiteState):
-                    self.state._snapshots.wait_until_idle(self.timeout)
+                    self.state._view_snapshots.wait_until_idle(self.timeout)
         if os.getpid() != self.owner:
             # Under gevent it survives a fork, but `threading` has forgotten it, and would fail at its end.
             threading.Event().wait()
@@ -77,7 +78,7 @@ class _BaseView:
     def __init__(self, raw: RawView, state: ViewState, resources: ExitStack) -> None:
         self._raw = raw
         self._state = state
-        self._snapshots = state._snapshots if isinstance(state, SQLiteState) else None
+        self._snapshots = state._view_snapshots if isinstance(state, SQLiteState) else None
         self._applier = _Applier(raw, state, resources.pop_all())
         self._applier.start()
         weakref.finalize(self, raw.close).atexit = False
@@ -115,15 +116,27 @@ class _BaseRead:
         if (snapshots := self._view._snapshots) is None:
             return self._view._state
         try:
-            reader = self._reader = self._reader or snapshots.take()
-            return reader and snapshots.begin(reader)
+            if (reader := self._reader) is None:
+                try:
+                    reader = self._reader = snapshots.idle.pop()
+                except IndexError:
+                    reader = self._reader = snapshots.grow()
+                    if reader is None:
+                        return None
+            if reader.generation == snapshots.generation and (db := reader.db) is not None and db.in_transaction:
+                return db
+            return snapshots.begin(reader)
         finally:
             guard.release()
 
     def _release(self, _type: object = None, _error: object = None, _traceback: object = None) -> None:
         if (reader := self._reader) is not None and (snapshots := self._view._snapshots) is not None:
             self._reader = None
-            snapshots.release(reader)
+            snapshots.idle.append(reader)
+            if reader.generation != snapshots.generation:
+                snapshots.tidy(reader)
+            if snapshots.waiters:
+                snapshots.dispatch()
         elif self._guard is not None:
             self._guard.release()
 

@@ -78,7 +78,8 @@ impl<S: FeedSource> Role<S> {
         let starts = wal.map(|wal| {
             [wal.renewed_position(position, passed), self.log.features().meta_since, Some(self.log.erasure())]
         });
-        let starts = starts.into_iter().flatten().flatten().chain([deletion]);
+        let deletion = Some(deletion).filter(|lsn| Some(*lsn) > self.log.features().meta_since);
+        let starts = starts.into_iter().flatten().flatten().chain(deletion);
         starts.filter(|lsn| position < *lsn && *lsn <= passed).max()
     }
 
