@@ -2,7 +2,11 @@
 //!
 //! The sorted names are cut into blocks of a few dozen. Each block has a [`Summary`], and so has each group of blocks.
 
+mod starts;
+
 use headwater_protocol::Lsn;
+
+use starts::Starts;
 
 /// A block is split when it exceeds the first number of names, and joins a neighbour below the second.
 const NAMES_MAX: usize = 64;
@@ -49,54 +53,23 @@ impl Summary {
     }
 }
 
-/// The lowest text in a block or group.
-#[derive(Clone, Default)]
-struct Start {
-    /// The [`leading_bytes`] of `text`. They decide most comparisons without a cache miss.
-    leading: u128,
-    text: Box<str>,
-}
-
-/// The first 16 bytes, padded with zeros. Their order never contradicts that of the texts.
-#[inline]
-fn leading_bytes(text: &str) -> u128 {
-    let bytes = text.as_bytes();
-    let padded = || std::array::from_fn(|index| bytes.get(index).copied().unwrap_or(0));
-    u128::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded))
-}
-
-impl Start {
-    /// The shortest text that is above `lower`, and not above `upper`.
-    fn between(lower: &str, upper: &str) -> Start {
-        let common = lower.bytes().zip(upper.bytes()).take_while(|(a, b)| a == b).count();
-        let end = (common + 1..upper.len()).find(|end| upper.is_char_boundary(*end));
-        let text = &upper[..end.unwrap_or(upper.len())];
-        Start { leading: leading_bytes(text), text: text.into() }
-    }
-
-    #[inline]
-    fn admits(&self, leading: u128, name: &str) -> bool {
-        if self.leading == leading { *self.text <= *name } else { self.leading < leading }
-    }
-}
-
 struct Block {
-    start: Start,
     summary: Summary,
     /// The number of its shards and tombstones.
     names: usize,
 }
 
-/// Invariant: it has a block, starts with its first one, and its summary covers them all.
+/// Invariant: it has a block, and its summary covers them all.
 struct Group {
-    start: Start,
+    /// Where each block but the first starts.
+    starts: Starts,
     summary: Summary,
     blocks: Vec<Block>,
 }
 
 impl Group {
-    fn new(blocks: Vec<Block>) -> Group {
-        Group { start: blocks[0].start.clone(), summary: Summary::of(&blocks), blocks }
+    fn new(starts: Starts, blocks: Vec<Block>) -> Group {
+        Group { starts, summary: Summary::of(&blocks), blocks }
     }
 }
 
@@ -121,15 +94,17 @@ impl Span<'_> {
     }
 }
 
-/// Invariant: the starts ascend from the empty text, so each name belongs to exactly one block.
+/// Invariant: all starts ascend, and the first block starts at the empty text. Each name thus belongs to one block.
 pub(crate) struct ChangeIndex {
+    /// Where each group but the first starts.
+    starts: Starts,
     groups: Vec<Group>,
 }
 
 impl Default for ChangeIndex {
     fn default() -> ChangeIndex {
-        let block = Block { start: Start::default(), summary: Summary::EMPTY, names: 0 };
-        ChangeIndex { groups: vec![Group::new(vec![block])] }
+        let block = Block { summary: Summary::EMPTY, names: 0 };
+        ChangeIndex { starts: Starts::default(), groups: vec![Group::new(Starts::default(), vec![block])] }
     }
 }
 
@@ -157,10 +132,10 @@ impl ChangeIndex {
     pub(crate) fn add<'a>(&mut self, name: &str, list: impl FnOnce(Span<'_>) -> Vec<&'a str>) {
         let place = self.place(name);
         self.block_mut(place).names += 1;
-        let span = self.span(place);
-        if span.names <= NAMES_MAX {
+        if self.block_mut(place).names <= NAMES_MAX {
             return;
         }
+        let span = self.span(place);
         let names = list(span);
         // A checkpoint loads in name order, with LSNs in any order. Copying would spread its newest to all later blocks.
         let is_last = span.end.is_none() && names.last() == Some(&name);
@@ -168,11 +143,10 @@ impl ChangeIndex {
         let lower = self.block_mut(place);
         lower.names = kept;
         let upper = Block {
-            start: Start::between(names[kept - 1], names[kept]),
             summary: if is_last { Summary::EMPTY } else { lower.summary },
             names: names.len() - kept,
         };
-        self.insert_after(place, upper);
+        self.insert_after(place, starts::between(names[kept - 1], names[kept]), upper);
     }
 
     /// Uncounts a name that is gone.
@@ -210,10 +184,8 @@ impl ChangeIndex {
 
     #[inline]
     fn place(&self, name: &str) -> Place {
-        let leading = leading_bytes(name);
-        let group = self.groups[1..].partition_point(|group| group.start.admits(leading, name));
-        let block = self.groups[group].blocks[1..].partition_point(|block| block.start.admits(leading, name));
-        Place { group, block }
+        let group = self.starts.count_up_to(name);
+        Place { group, block: self.groups[group].starts.count_up_to(name) }
     }
 
     #[inline]
@@ -228,10 +200,14 @@ impl ChangeIndex {
         &mut self.groups[place.group].blocks[place.block]
     }
 
+    fn start(&self, Place { group, block }: Place) -> &str {
+        let own = block.checked_sub(1).and_then(|index| self.groups[group].starts.get(index));
+        own.or_else(|| self.starts.get(group.checked_sub(1)?)).unwrap_or_default()
+    }
+
     fn span(&self, place: Place) -> Span<'_> {
-        let block = |place: Place| &self.groups[place.group].blocks[place.block];
-        let end = self.next(place).map(|next| &*block(next).start.text);
-        Span { start: &block(place).start.text, end, names: block(place).names }
+        let end = self.next(place).map(|next| self.start(next));
+        Span { start: self.start(place), end, names: self.groups[place.group].blocks[place.block].names }
     }
 
     fn next(&self, Place { group, block }: Place) -> Option<Place> {
@@ -249,15 +225,18 @@ impl ChangeIndex {
         Some(Place { group, block: self.groups[group].blocks.len() - 1 })
     }
 
-    fn insert_after(&mut self, place: Place, block: Block) {
+    fn insert_after(&mut self, place: Place, start: Box<str>, block: Block) {
         let group = &mut self.groups[place.group];
-        // Spare capacity would double the memory per name.
+        group.starts.insert(place.block, start);
         group.blocks.reserve_exact(1);
         group.blocks.insert(place.block + 1, block);
         if group.blocks.len() > GROUP_BLOCKS_MAX {
-            let upper = Group::new(group.blocks.split_off(GROUP_BLOCKS_MAX / 2));
+            let kept = GROUP_BLOCKS_MAX / 2;
+            let (start, starts) = group.starts.split_at(kept - 1);
+            let upper = Group::new(starts, group.blocks.split_off(kept));
             group.blocks.shrink_to_fit();
             group.summary = Summary::of(&group.blocks);
+            self.starts.insert(place.group, start);
             self.groups.insert(place.group + 1, upper);
         }
     }
@@ -267,9 +246,14 @@ impl ChangeIndex {
         let group = &mut self.groups[upper.group];
         let removed = group.blocks.remove(upper.block);
         group.blocks.shrink_to_fit();
-        match group.blocks.first() {
-            Some(first) => group.start.clone_from(&first.start),
-            None => drop(self.groups.remove(upper.group)),
+        if upper.group == lower.group {
+            group.starts.remove(lower.block);
+        } else if group.blocks.is_empty() {
+            self.starts.remove(lower.group);
+            self.groups.remove(upper.group);
+        } else {
+            self.starts.remove(lower.group);
+            self.starts.insert(lower.group, group.starts.remove(0));
         }
         self.block_mut(lower).names += removed.names;
         self.widen(lower, removed.summary);

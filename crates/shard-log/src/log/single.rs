@@ -31,6 +31,8 @@ impl ShardLog {
     ) -> Result<Applied, Violation> {
         let hash = hash_of(name.as_str());
         let (mut change, mut map) = (self.begin_change(), self.map(hash).write());
+        // First, so that its cache misses overlap with those of the lookup. Noting a change too many is harmless.
+        change.index.note(name.as_str(), lsn);
         let watched = if let Some(shard) = map.get_mut(hash, name.as_str()) {
             if meta.is_none() {
                 self.pins.save(&name, 1, || (Some(shard), None));
@@ -39,7 +41,7 @@ impl ShardLog {
                 Ok(size) => self.count(size),
                 Err(head) => return Err(Violation::NotNext { shard: name, seqno, head }),
             }
-            change.applied_to(&name, lsn);
+            change.applied(lsn);
             let watched = self.watches.note(&name, lsn);
             drop((map, change));
             watched
