@@ -1,7 +1,7 @@
 """Results and options. The extension fills the slots of a result in order, without calling `__init__`."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Literal, TypeVar
 
@@ -58,8 +58,8 @@ class Written:
 
     seqno: int
     lsn: int
-    repeated: bool = False
-    """Whether an earlier attempt with its request id, or of `append_once`, wrote it."""
+    repeated: bool = field(default=False, compare=False)
+    """Whether an earlier attempt with its request id, or of `append_once`, wrote it. Comparisons ignore it."""
 
 
 @dataclass(slots=True)

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
+use headwater_client::internal::read_timeout;
 use headwater_client::view_internal::{self, Local, Update};
 use headwater_client::{FeedPosition, HeadMap, ShardName, View, ViewGuard};
 use pyo3::IntoPyObjectExt;
@@ -96,7 +97,7 @@ impl RawView {
 impl RawView {
     /// The longest that a read waits, in seconds.
     fn timeout(&self) -> PyResult<f64> {
-        Ok(view_internal::read_timeout(&self.handle.get()?).as_secs_f64())
+        Ok(read_timeout(&self.handle.get()?).as_secs_f64())
     }
 
     /// Waits until it has caught up.

@@ -290,4 +290,4 @@ def test_a_repetition_says_so(client, prefix):
     writes = [("append", prefix), ("put", prefix), ("begin", prefix + "new", 5), ("recreate", prefix + "deleted")]
     for method, *arguments in writes:
         first, again = (getattr(client.with_request_id(prefix + method), method)(*arguments, b"") for _ in range(2))
-        assert (first.repeated, again) == (False, hw.Written(first.seqno, first.lsn, repeated=True))
+        assert (first, first.repeated, again.repeated) == (again, False, True)

@@ -83,8 +83,7 @@ pub fn drained<S>(view: &View<S>) -> impl Future<Output = ()> + use<S> {
     async move { drop(timeout(limit, state.write()).await) }
 }
 
-/// The longest that a read waits.
-pub fn read_timeout<S>(view: &View<S>) -> Duration {
+pub(crate) fn read_timeout<S>(view: &View<S>) -> Duration {
     view.running.shared.client.expiry() - Instant::now()
 }
 

@@ -10,6 +10,7 @@ pub(super) struct Starts {
 
 /// The first bytes, padded with zeros. The order of keys never contradicts that of their texts.
 #[inline]
+#[expect(clippy::big_endian_bytes, reason = "keys must sort like their bytes, and are never stored")]
 fn key(bytes: &[u8]) -> u32 {
     let padded = || std::array::from_fn(|index| bytes.get(index).copied().unwrap_or(0));
     u32::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded))
