@@ -9,6 +9,7 @@ mod offer;
 mod standby;
 mod stream;
 
+use std::any::Any;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -110,6 +111,15 @@ pub(crate) enum AttachError {
     OtherTransport,
     #[error("{0} may not replicate: that needs the cluster secret or an admin of all shards")]
     Denied(String),
+}
+
+/// A link whose replica is not yet listed as attached.
+struct OpenLink {
+    shipper: Shipper,
+    /// The LSN at which shipping starts.
+    start: Lsn,
+    /// The unsent response to an attach with a standby link. Opening any other link has sent it.
+    response: Option<(Stream, ToRo)>,
 }
 
 /// The permits for concurrent handshakes. Embedded replicas have their own, so that they cannot keep an RO out.
@@ -234,17 +244,14 @@ impl Attacher {
         };
         let reader = self.admit(&mut stream, &hello, format)?;
         let standby = self.standby.take(token, &hello)?;
-        let (shipper, start) =
-            self.open(stream, hello.clone(), handshake_revision, attach, last_write, standby)?;
-        self.committer.replicas.add(&shipper.replica)?;
-        self.shippers.run(ShipTask::new(shipper, start, reader))?;
+        let link = self.open(stream, hello.clone(), handshake_revision, attach, last_write, standby)?;
+        self.start_shipping(link, reader)?;
         // Join again: a node with the same id may have replaced this RO's member entry before it was attached (F3).
         self.members.join(&hello, format).map_err(io::Error::other)?;
         Ok(())
     }
 
-    /// Checks the peer's history (E1) and opens its link, unless it has a `standby` one. Returns its shipper, and the
-    /// LSN at which that starts.
+    /// Checks the peer's history (E1) and opens its link, unless it has a `standby` one.
     fn open(
         &self,
         mut stream: Stream,
@@ -253,7 +260,7 @@ impl Attacher {
         attach: Attach,
         last_write: Option<LogPosition>,
         standby: Option<Standby>,
-    ) -> Result<(Shipper, Lsn), AttachError> {
+    ) -> Result<OpenLink, AttachError> {
         let is_embedded = matches!(stream, Stream::Embedded(..));
         let keeps = match self.check_history(&hello, &attach.stand)? {
             Ok(keeps) => keeps,
@@ -273,10 +280,11 @@ impl Attacher {
             progress.words()[progress::APPLIED].store(attach.stand.applied.lsn.get(), Ordering::Release);
         };
         // The positions are set before the response, after which the peer writes them.
+        let mut response = None;
         let (link, progress_region) = match standby {
             Some(Standby { link, progress, token, .. }) => {
                 set_positions(&progress);
-                send(&mut stream, &ToRo::Attached { token, keeps })?;
+                response = Some((stream, ToRo::Attached { token, keeps }));
                 (link, progress)
             }
             None => {
@@ -295,7 +303,26 @@ impl Attacher {
         };
         close_on_revoke(access.as_ref(), &link);
         let shipper = self.shipper(hello, handshake_revision, attach, start, link, progress_region);
-        Ok((Shipper { is_embedded, _access: access, ..shipper }, start))
+        Ok(OpenLink { shipper: Shipper { is_embedded, _access: access, ..shipper }, start, response })
+    }
+
+    /// Lists the replica as attached, and starts its shipper. `resources` last as long as the link.
+    fn start_shipping(&self, link: OpenLink, resources: impl Any + Send) -> Result<(), AttachError> {
+        let OpenLink { shipper, start, response } = link;
+        let replica = &shipper.replica;
+        if shipper.is_embedded {
+            self.committer.replicas.embedded.add(replica).inspect_err(|_| replica.link.close())?;
+        } else {
+            self.committer.replicas.add(replica)?;
+        }
+        // After an error below, dropping the task closes the link and removes the replica again.
+        let task = ShipTask::new(shipper, start, resources);
+        // Invariant: the new link is listed before the response, on which the replica closes its previous one. An RO
+        // that switches therefore never counts as detached (S6).
+        if let Some((mut stream, message)) = response {
+            send(&mut stream, &message)?;
+        }
+        Ok(self.shippers.run(task)?)
     }
 
     /// Refuses an RO that cannot read the log's format.

@@ -33,18 +33,27 @@ pub struct Trace {
 impl Trace {
     /// `None`, and a reported skip, if this host does not allow it.
     pub async fn attach(threads: &[String], expression: &str) -> Option<Trace> {
+        Trace::start(threads, &["-e", expression]).await
+    }
+
+    /// Like [`Trace::attach`], for all threads of a process, including those that it starts later.
+    pub async fn attach_to_process(pid: u32, expression: &str) -> Option<Trace> {
+        Trace::start(&[pid.to_string()], &["-f", "-e", expression]).await
+    }
+
+    async fn start(threads: &[String], options: &[&str]) -> Option<Trace> {
         let (output, mut command) = (NamedTempFile::new().unwrap(), Command::new("strace"));
         let stderr = NamedTempFile::new().unwrap();
         let messages = || fs::read_to_string(stderr.path()).unwrap();
         command.stderr(stderr.reopen().unwrap());
-        command.args(["-p", &threads.join(","), "-e", expression, "-o"]).arg(output.path());
+        command.args(options).args(["-p", &threads.join(","), "-o"]).arg(output.path());
         let strace =
             command.spawn().map_err(|error| report_skipped(format!("cannot start strace: {error}"))).ok()?;
         let mut trace = Trace { strace, output };
         let is_attached = eventually("strace attaches", async || match trace.strace.try_wait().unwrap() {
             Some(_) => Some(false),
             // `TracerPid` is set earlier, while the thread's system calls still pass untraced.
-            None => (messages().matches(" attached").count() == threads.len()).then_some(true),
+            None => (messages().matches(" attached").count() >= threads.len()).then_some(true),
         });
         if !is_attached.await {
             report_skipped(format!("strace may not attach to other processes: {}", messages().trim()));

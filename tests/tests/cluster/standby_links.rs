@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_attach::internal::{StandbyLink, Trial, attach_to_rw};
@@ -14,8 +15,10 @@ use headwater_protocol::replication::{ReplicationPosition, Transport};
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::internal::flags::LONG_LEASES;
+use headwater_tests::internal::threads::Trace;
 use headwater_tests::internal::{NodeExt, shard};
 use tokio::net::UnixListener;
+use tokio::task::JoinSet;
 
 use crate::fixtures::embedded::peer;
 
@@ -78,6 +81,39 @@ async fn s6_a_switch_refuses_no_write_and_serves_no_stale_read() {
     load.stop().await.assert_linearizable();
     assert_eq!(attaches(&cluster.ros[0]), 2);
     cluster.rw.logged("RO replaced its link").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn s6_an_rw_that_stalls_after_its_response_to_a_switch_refuses_no_write() {
+    let flags = [("commit", "flushed:1"), ("commit-when-short", "refuse"), ("lease", "5s")];
+    let mut cluster = Cluster::start(&flags, &[]).await;
+    add_ro_over_tcp(&mut cluster).await;
+    let connection = cluster.rw.connect().await;
+    let stall = "inject=sendto:delay_exit=200ms";
+    let Some(trace) = Trace::attach_to_process(cluster.rw.pid(), stall).await else { return };
+
+    // Commits wait during the switch, so each write starts without waiting for the previous one.
+    let mut writes = JoinSet::new();
+    let write = async {
+        loop {
+            let connection = connection.clone();
+            let name = shard(&format!("strict/{}", writes.len()));
+            writes
+                .spawn(async move { connection.compare_and_set(&name, None, Bytes::new(), PATIENCE).await });
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    restore_socket(&cluster);
+    tokio::select! {
+        () = write => {}
+        _ = cluster.ros[0].until("it is on shm", is_on("shm")) => {}
+    }
+    drop(trace);
+
+    for written in writes.join_all().await {
+        assert!(matches!(written, Ok(Cas::Committed(..))), "{written:?}");
+    }
+    assert!(!cluster.rw.log().contains("RO disconnected"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

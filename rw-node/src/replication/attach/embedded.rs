@@ -19,7 +19,6 @@ use uuid::{Builder, Uuid, Version};
 
 use super::standby::Charge;
 use super::{AttachError, Attacher, LOG_TARGET, Stream, next_request};
-use crate::replication::ship::ShipTask;
 
 /// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
 const MEMORY_BYTES: u64 = 1 << 20;
@@ -92,10 +91,8 @@ impl Attacher {
                 self.refuse(&mut stream, Refusal::TooFarBack, why)
             }
             Request::Link(ToRw::Attach(attach)) => {
-                let (shipper, start) = self.open(stream, hello, 0, attach, None, standby)?;
-                let replica = &shipper.replica;
-                self.committer.replicas.embedded.add(replica).inspect_err(|_| replica.link.close())?;
-                Ok(self.shippers.run(ShipTask::new(shipper, start, (resources, for_verbs)))?)
+                let link = self.open(stream, hello, 0, attach, None, standby)?;
+                self.start_shipping(link, (resources, for_verbs))
             }
             _ => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         }
