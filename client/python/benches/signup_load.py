@@ -31,6 +31,8 @@ from headwater import Client, Commit
 WORKERS = 3
 CLIENTS = 150
 LOOKUPS_PER_SIGN_UP = 20
+RACES = 5
+"""At first, all clients ask for the same address at the same moment, this many times."""
 EXAMPLES = Path(__file__).parents[1] / "examples"
 
 
@@ -110,9 +112,7 @@ class Visitor:
         if status == 200 and json.loads(body) != [name]:
             self.results.failures.append(f"{email} belongs to {body!r} instead of {name}")
 
-    async def sign_up(self, name: str) -> None:
-        # Concurrent clients often choose the same address.
-        email = f"new-{self.results.signed_up + self.random.randrange(CLIENTS)}@example.com"
+    async def sign_up(self, name: str, email: str) -> None:
         path = f"/users/{name}?email={email}"
         if (await self.request("PUT", path, {201, 409}, name))[0] != 201:
             return
@@ -126,14 +126,19 @@ class Visitor:
             await self.request("DELETE", f"/users/{name}", {204}, f"delete-{name}")
         self.results.deleted.append(name)
 
-    async def run(self, port: int) -> None:
+    async def run(self, port: int, start: asyncio.Barrier) -> None:
         self.reader, self.writer = await asyncio.open_connection("127.0.0.1", port)
+        for race in range(RACES):
+            await start.wait()
+            await self.sign_up(f"racer-{self.number}-{race}", f"race-{race}@example.com")
         step = self.number
         while not self.results.is_over:
             step += 1
             user = self.random.randrange(self.users)
             if step % (LOOKUPS_PER_SIGN_UP + 1) == 0:
-                await self.sign_up(f"{user}-new-{self.number}-{step}")
+                # Concurrent clients often choose the same address.
+                address = self.results.signed_up + self.random.randrange(CLIENTS)
+                await self.sign_up(f"{user}-new-{self.number}-{step}", f"new-{address}@example.com")
             else:
                 await self.expect_owner(f"{user}@example.com", str(user))
         self.writer.close()
@@ -160,7 +165,8 @@ async def operate(cluster: Cluster, server: Server, results: Results, sign_ups: 
 
 async def load(cluster: Cluster, server: Server, users: int, sign_ups: int) -> Results:
     results = Results()
-    visitors = [Visitor(number, users, results).run(server.port) for number in range(CLIENTS)]
+    start = asyncio.Barrier(CLIENTS)
+    visitors = [Visitor(number, users, results).run(server.port, start) for number in range(CLIENTS)]
     await asyncio.gather(operate(cluster, server, results, sign_ups), *visitors)
     return results
 
