@@ -3,8 +3,8 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 mkdir -p "$target"
-# Where scripts/install-deps unpacks programs for a user without root.
-PATH=$PATH:$target/tools/bin
+# Where scripts/install-deps puts Node.js if the system's is too old, and unpacks programs for a user without root.
+PATH=$target/nodejs/bin:$PATH:$target/tools/bin
 features=(--features verbs)
 # Test this tree, whatever the caller selected.
 unset TEST_PROGRAMS

@@ -38,12 +38,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+// Only the example `two_sided` uses it, but Cargo has no optional development dependencies.
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::{Entry, Epoch, Lsn, Seqno, Served, ShardName};
 use headwater_shard_log::{Change, ShardLog};
 use headwater_timestamp::{Layout, Table};
 use headwater_wal::{Appender, Receiver, Wal};
+#[cfg(feature = "ibverbs")]
+use ibverbs as _;
 use tempfile::TempDir;
 
 /// The size of a log's ring buffer, and of each segment.

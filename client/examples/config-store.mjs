@@ -1,4 +1,4 @@
-// A configuration store with change notification, on the HTTP API. It needs Node 18 or later, and no packages.
+// A configuration store with change notification, on the HTTP API. It needs Node.js 26 or later, and no packages.
 //
 //   rw-node --data-dir ./data --http-api on &
 //   node config-store.mjs http://127.0.0.1:7800 watch &

@@ -43,7 +43,7 @@ pub(crate) fn decode(message: &[u64; WORDS]) -> Result<Vec<Extent>, Violation> {
         return Err(Violation::TooManyExports(count));
     }
     let mut extents: Vec<Extent> = Vec::with_capacity(count as usize);
-    for region in message[2..].chunks_exact(2).take(count as usize) {
+    for region in message[2..].as_chunks::<2>().0.iter().take(count as usize) {
         let (id, words) = (region[0] as RegionId, region[1] as usize);
         let access = match region[0] >> 32 {
             1 => Access::Write,

@@ -47,7 +47,7 @@ declare_settings! {
             parse: "duration_or_off",
             show: "show_duration_or_off",
             check: |every| {
-                let range = Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60);
+                let range = Duration::from_millis(10)..=Duration::from_hours(24);
                 off_or_within(*every, range, "10ms to 24h")
             },
             section: (Storage, 40),

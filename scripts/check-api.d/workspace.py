@@ -9,7 +9,7 @@ from pathlib import Path
 from syntax import Json, UnsupportedError, tagged
 
 # Before you add a version, read its changes in the changelog of the crate `rustdoc-types`.
-FORMAT_VERSIONS = {57}
+FORMAT_VERSIONS = {61}
 STANDARD_CRATES = {"std", "core", "alloc"}
 
 
@@ -19,7 +19,7 @@ class Crate:
         version = document.get("format_version")
         if version not in FORMAT_VERSIONS:
             raise UnsupportedError(
-                f"this toolchain writes rustdoc JSON of format {version}. Use Rust 1.95, or add the format to "
+                f"this toolchain writes rustdoc JSON of format {version}. Use Rust 1.100, or add the format to "
                 f"FORMAT_VERSIONS in {__file__}. The listings must not change."
             )
         self.name = file.stem

@@ -201,8 +201,7 @@ impl DataDir {
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
             tail.push_back(Received::new(convert(record)?, &info));
-            while tail.front().is_some_and(|received| received.end <= info.flushed.max(horizon))
-                && let Some(received) = tail.pop_front()
+            while let Some(received) = tail.pop_front_if(|received| received.end <= info.flushed.max(horizon))
             {
                 applied = received.last_record();
                 batch.push(received);

@@ -9,7 +9,6 @@ mod layers;
 mod repair;
 mod upload;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +125,7 @@ impl Archiver {
     /// Archives for as long as the future is polled, and retries after failures.
     ///
     /// If the node deletes log during an outage, the archive has a gap until the next checkpoint.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         tokio::select! {
             never = self.retrying(Task::Log, || self.archive_log()) => never,
             never = self.retrying(Task::Checkpoints, || self.archive_checkpoints()) => never,
@@ -134,7 +133,7 @@ impl Archiver {
         }
     }
 
-    async fn archive_log(&self) -> Result<Infallible, ArchiveError> {
+    async fn archive_log(&self) -> Result<!, ArchiveError> {
         let (mut at, _) = self.repair(None).await?;
         if !self.health.lock().is_failing(Task::Log) {
             info!(from = %at, "archiving the log");
@@ -164,7 +163,7 @@ impl Archiver {
     }
 
     /// Uploads new layers and checkpoints, and audits the archive so that an idle cluster also notices a loss.
-    async fn archive_checkpoints(&self) -> Result<Infallible, ArchiveError> {
+    async fn archive_checkpoints(&self) -> Result<!, ArchiveError> {
         let mut sampled_to = audit::SampledTo::default();
         loop {
             let (_, summary) = self.repair(Some(self.archived())).await?;
@@ -209,7 +208,7 @@ impl Archiver {
     }
 
     /// Runs apart from the uploads, so lag and gaps also show while one hangs or fails.
-    async fn track_lag(&self) -> Infallible {
+    async fn track_lag(&self) -> ! {
         loop {
             self.health.lock().sample(self.wal.published(), self.archived(), Instant::now());
             // Before the archive has been listed, only this epoch's log is known to be missing from it.
@@ -223,11 +222,11 @@ impl Archiver {
     }
 
     /// Restarts a task whenever it fails.
-    async fn retrying<F: Future<Output = Result<Infallible, ArchiveError>>>(
+    async fn retrying<F: Future<Output = Result<!, ArchiveError>>>(
         &self,
         task: Task,
         run: impl Fn() -> F,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             let Err(error) = run().await;
             self.report(task, Some(&error));

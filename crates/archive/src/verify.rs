@@ -16,7 +16,7 @@ use crate::time_search::{SKEW_MS_MAX, describe_fall, format_time, now_ms};
 use crate::{Archive, ArchiveError, Log, coverage};
 
 /// The RW uploads the log right after a checkpoint. Log that is still missing after this long is a gap.
-const LOG_DELAY_MAX: Duration = Duration::from_secs(10 * 60);
+const LOG_DELAY_MAX: Duration = Duration::from_mins(10);
 const JUMPS_MAX: usize = 100;
 
 /// The result of [`Archive::verify`].

@@ -34,7 +34,7 @@ use crate::output::Output;
 
 const DEFAULT_PORT: u16 = 7690;
 /// The longest `--duration` and `--wait`.
-const TIME_MAX: Duration = Duration::from_secs(3600);
+const TIME_MAX: Duration = Duration::from_hours(1);
 /// The limit for setting up a link, and for a check to end after its duration.
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -66,7 +66,7 @@ impl Validity {
         self.holds()
             && self
                 .0
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |now| {
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |now| {
                     (now != ENDED).then_some(now.max(until.nanos()))
                 })
                 .is_ok()

@@ -2,7 +2,6 @@
 
 mod socket;
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -131,7 +130,7 @@ impl Connections {
         request: Request<Incoming>,
         peer: &Arc<Peer>,
         needs_tls: bool,
-    ) -> Result<Response, Infallible> {
+    ) -> Result<Response, !> {
         const NEEDS_TLS: &str = "HTTPS is required for remote clients\n";
         let refusal = match (request.uri().path().starts_with("/v1/"), &self.api) {
             (false, _) if needs_tls => (StatusCode::FORBIDDEN, NEEDS_TLS).into_response(),

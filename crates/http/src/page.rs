@@ -6,7 +6,6 @@
 //!
 //! The data browser in `page/` is a client of `/v1/`, so it has no access of its own.
 
-use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
@@ -65,7 +64,7 @@ fn events(
     poller: &StatusPoller,
     login: Option<Login>,
     stop: Stop,
-) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
+) -> impl Stream<Item = Result<Event, !>> + use<> {
     let seen = stream::unfold((poller.watch(), login), async |(mut seen, login)| {
         loop {
             seen.changed().await.ok()?;

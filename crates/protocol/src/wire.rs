@@ -151,10 +151,7 @@ impl Fields {
 
 /// Writes text behind a u16. Text longer than that holds is cut at a character's border: only messages for people can be.
 pub(crate) fn put_text(out: &mut BytesMut, text: &str) {
-    let mut end = text.len().min(usize::from(u16::MAX));
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = text.floor_char_boundary(usize::from(u16::MAX));
     // The cut keeps it within u16.
     out.put_u16_le(end as u16);
     out.put_slice(&text.as_bytes()[..end]);

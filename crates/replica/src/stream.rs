@@ -1,6 +1,5 @@
 //! Log streaming over one link: drives the apply pipeline, reports progress and renews leases.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -143,7 +142,7 @@ impl<'a> LogStream<'a> {
         &mut self,
         mut stop: impl FnMut() -> bool,
         mut has_better: impl FnMut() -> bool,
-    ) -> Result<Infallible, LinkEnd> {
+    ) -> Result<!, LinkEnd> {
         let mut poller = Poller::new(&*self.upstream.link, self.region, self.busy_poll);
         loop {
             let seen = self.region.rings();

@@ -46,7 +46,7 @@ impl Access {
 
     /// The user's current permissions, if they include all the shards.
     fn with_same_shards(&self, users: &Users) -> Option<Principal> {
-        let now = users.find(&self.principal.name).1?;
+        let now = users.principal(&self.principal.name)?;
         self.principal.prefixes().all(|prefix| now.can_access(prefix.as_bytes())).then_some(now)
     }
 

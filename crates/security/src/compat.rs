@@ -2,6 +2,8 @@
 
 #[cfg(feature = "server")]
 mod principal;
+#[cfg(feature = "server")]
+mod users;
 
 use std::net::TcpStream;
 

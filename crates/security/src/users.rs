@@ -86,7 +86,7 @@ impl Users {
     }
 
     /// A user's verifier and permissions. An unknown user has a decoy verifier, and should be challenged like any other.
-    pub fn find(&self, name: &str) -> (ScramSecret, Option<Principal>) {
+    pub(crate) fn credentials(&self, name: &str) -> (ScramSecret, Option<Principal>) {
         let (user, principal) = self.look_up(name);
         (user.password.secret(), principal)
     }

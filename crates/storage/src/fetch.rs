@@ -198,7 +198,7 @@ impl<'a> Fetcher<'a> {
                 Err(error) => return Err(error),
                 Ok(Offer::Lost(to)) => {
                     message += &format!("; {source}: the history file is corrupt or missing");
-                    lost_to = lost_to.or(Some(to).filter(|_| self.rw.as_deref() == Some(source)));
+                    lost_to = lost_to.or((self.rw.as_deref() == Some(source)).then_some(to));
                 }
                 Ok(Offer::Layer(file)) => {
                     debug!(target: LOG_TARGET, %file, source, "history file fetched");

@@ -79,7 +79,7 @@ async fn serve(shared: &Shared) -> CloseReason {
     why
 }
 
-type Ended = Result<std::convert::Infallible, CloseReason>;
+type Ended = Result<!, CloseReason>;
 
 async fn execute_frames(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> Ended {
     let mut frames = Frames::new();

@@ -4,7 +4,6 @@ mod device_info;
 mod inventory;
 mod timeouts;
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +24,17 @@ use crate::export::Export;
 pub const TOKEN_BYTES: usize = 16;
 
 /// Cannot be constructed in this build.
-pub struct Route(Infallible);
+pub struct Route(!);
 
 /// Cannot be constructed in this build.
 pub struct Request {
     /// The token that identifies the peer.
     pub token: [u8; TOKEN_BYTES],
-    _none: Infallible,
+    _none: !,
 }
 
 /// Cannot be constructed in this build.
-pub struct Listener(Infallible);
+pub struct Listener(!);
 
 /// Which side of a connection this is.
 pub enum Side {

@@ -6,7 +6,6 @@
 //! Links do not depend on it: they learn of a failure from their completions and timeouts. An embedded replica
 //! starts none, because the events may be its application's.
 
-use std::convert::Infallible;
 use std::io;
 
 use parking_lot::Mutex;
@@ -52,7 +51,7 @@ fn start(link: &Id) -> io::Result<()> {
     Ok(())
 }
 
-fn read(events: &AsyncEvents, device: &str) -> io::Result<Infallible> {
+fn read(events: &AsyncEvents, device: &str) -> io::Result<!> {
     loop {
         wait(&mut [readable(events), readable(events.id())], None)?;
         while let Some(event) = events.take()? {

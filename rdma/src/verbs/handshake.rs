@@ -42,7 +42,8 @@ pub(super) fn send_exports(
 ) -> Result<(), LinkError> {
     let mut message = [0; WORDS];
     message[..announce::WORDS].copy_from_slice(&announce::encode(exports));
-    for (words, registration) in message[announce::WORDS..].chunks_exact_mut(2).zip(registered) {
+    for (words, registration) in message[announce::WORDS..].as_chunks_mut::<2>().0.iter_mut().zip(registered)
+    {
         let start = registration.remote();
         words.copy_from_slice(&[start.address, start.key.into()]);
     }
@@ -93,7 +94,7 @@ pub(super) fn receive_exports(stream: &Wire, deadline: Instant) -> Result<(Vec<R
     let (announced, addresses) = message.split_at(announce::WORDS);
     let announced = announced.try_into().expect("the slice has the announcement's length");
     let extents = announce::decode(announced)?;
-    let remotes = extents.into_iter().zip(addresses.chunks_exact(2)).map(|(extent, start)| {
+    let remotes = extents.into_iter().zip(addresses.as_chunks::<2>().0).map(|(extent, start)| {
         // The peer's NIC rejects unregistered addresses, so only the alignment needs a check here: access to an
         // unaligned word would not be atomic.
         let aligned = start[0].is_multiple_of(WORD_BYTES as u64);

@@ -43,7 +43,7 @@ fn send(mut socket: &TcpStream, words: &[u64]) {
 fn receive(mut socket: &TcpStream, words: usize) -> Vec<u64> {
     let mut bytes = vec![0; 8 * words];
     socket.read_exact(&mut bytes).unwrap();
-    bytes.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap())).collect()
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
 }
 
 /// A link, and the peer's ends of its two connections.

@@ -50,9 +50,8 @@ pub(crate) fn run(input: &[u8]) {
     let mut receiver = Receiver::new(ring.clone(), 0, RING_BYTES, history, Lsn::ZERO, 0);
     let mut received = Vec::new();
     for (start, bytes) in starts.into_iter().zip(&epochs) {
-        for (word, place) in bytes.chunks_exact(8).zip(ring.iter()) {
-            let word = word.first_chunk().copied().unwrap_or_default();
-            place.store(u64::from_le_bytes(word), Ordering::Relaxed);
+        for (word, place) in bytes.as_chunks().0.iter().zip(ring.iter()) {
+            place.store(u64::from_le_bytes(*word), Ordering::Relaxed);
         }
         let tail = start.advance(bytes.len() as u64 / 8 * 8);
         while let Ok(Some(next)) = receiver.receive(tail) {

@@ -180,7 +180,7 @@ impl Http {
             searched = self.events.len().saturating_sub(1);
             let size = usize::from_str_radix(&self.line().await, 16).unwrap();
             let chunk = self.bytes(size + 2).await;
-            self.events.extend(Some(&chunk[..size]).filter(|_| size > 0)?);
+            self.events.extend((size > 0).then_some(&chunk[..size])?);
         }
     }
 

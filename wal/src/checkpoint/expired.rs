@@ -56,9 +56,7 @@ impl<'a> Sweep<'a> {
 
     /// Call it before the checkpoint's next name is installed, and with `None` after the last.
     pub(super) fn advance_to(&mut self, next: Option<&ShardName>) {
-        while self.page.front().is_some_and(|name| next.is_none_or(|next| name <= next))
-            && let Some(name) = self.page.pop_front()
-        {
+        while let Some(name) = self.page.pop_front_if(|name| next.is_none_or(|next| *name <= *next)) {
             if Some(&name) != next {
                 self.log.install_absence(&name, self.opened.info.from.lsn, self.opened.info.whole);
             }

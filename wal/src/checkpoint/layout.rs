@@ -263,7 +263,7 @@ pub fn inspect_prefix(path: &Path, prefix: &[u8]) -> Result<Option<Metadata>, Op
     history.map(|history| header.with_history(history, path)).transpose()
 }
 
-fn decode_epoch(bytes: &[u8]) -> EpochStart {
+fn decode_epoch(bytes: &[u8; EPOCH_BYTES]) -> EpochStart {
     let start = EpochStart {
         epoch: Epoch::new(word(bytes, 0)),
         start: Lsn::new(word(bytes, 8)),
@@ -295,7 +295,7 @@ impl Header {
         if xxh3_64(bytes) != history_hash {
             return Err(corrupt(path, HEADER_BYTES as u64, CheckpointFlaw::Checksum));
         }
-        let history = History(bytes.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect());
+        let history = History(bytes.as_chunks().0.iter().map(decode_epoch).collect());
         if !history.is_valid(segment_bytes) {
             return Err(corrupt(
                 path,

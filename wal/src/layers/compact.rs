@@ -320,7 +320,7 @@ impl Worker {
             layers.push(layer.clone());
             fragments.push(layer.is_valid_file().then_some(found));
             usages.push(match usage {
-                Ok(usage) if !layer.is_corrupt() => Some(usage).filter(|_| self.may_rewrite(layer)),
+                Ok(usage) if !layer.is_corrupt() => self.may_rewrite(layer).then_some(usage),
                 Err(error) if layer.is_offloaded() && !layer.is_corrupt() => {
                     skipped.get_or_insert(error);
                     None

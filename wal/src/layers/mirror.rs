@@ -21,7 +21,7 @@ use super::scratch::{Scratch, ScratchFile};
 
 const MIRRORS_MAX: usize = 4;
 /// Longer than the longest pause between two passes or surveys.
-const LIFETIME: Duration = Duration::from_secs(15 * 60);
+const LIFETIME: Duration = Duration::from_mins(15);
 const BLOCK_BYTES: usize = 16 << 10;
 /// A reader downloads as many blocks ahead as it has downloaded in a row, up to this number.
 const AHEAD_BLOCKS_MAX: usize = 128;

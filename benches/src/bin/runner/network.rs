@@ -1,6 +1,5 @@
 //! Network faults in the kernel. They apply only to a private network namespace.
 
-use std::convert::Infallible;
 use std::fs::{self, Permissions};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -120,7 +119,7 @@ impl Drop for RwHost {
     }
 }
 
-fn restart_in_new_network() -> Result<Infallible> {
+fn restart_in_new_network() -> Result<!> {
     let mut command =
         in_new_network(std::env::current_exe()?).ok_or("this part needs a network namespace")?;
     Err(command.args(std::env::args_os().skip(1)).arg("--guest").envs(std::env::vars_os()).exec().into())

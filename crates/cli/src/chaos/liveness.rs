@@ -3,7 +3,6 @@
 //! [`Chaos::obstacle`] admits a fault only if it leaves a promotion quorum that reaches etcd, if there is one, and
 //! k + 1 members that can commit.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -38,7 +37,7 @@ impl Chaos {
         let progress = self.load.as_ref().ok_or("the load has stopped")?.progress().clone();
         let check = LivenessCheck::begin(hold);
         // Chaos injects no fault that justifies a wait, and writes and reads share one time limit.
-        let explain = async |_: &Chaos| Explanation::<Infallible>::None;
+        let explain = async |_: &Chaos| Explanation::<!>::None;
         let run = check.run(self, &progress, STRONG_READS, observe_writers(&progress, &check), explain);
         let result = timeout(hold + PATIENCE, run).await.unwrap_or_else(|_| {
             let missing =
@@ -256,7 +255,7 @@ impl Chaos {
 
 /// Records the load's acknowledged writes in `check`. Only their number is known, so writes count as sent after the hold
 /// once there have been [`WRITES`] since its end.
-async fn observe_writers(progress: &Progress, check: &LivenessCheck) -> Infallible {
+async fn observe_writers(progress: &Progress, check: &LivenessCheck) -> ! {
     let mut recorded = progress.committed();
     let mut wanted = None;
     loop {

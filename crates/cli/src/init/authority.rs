@@ -20,7 +20,7 @@ use crate::failure::Failure;
 
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// A certificate starts this early, so that a host with a slower clock accepts it.
-const CLOCK_SKEW: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW: Duration = Duration::from_hours(1);
 
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,

@@ -48,7 +48,7 @@ impl Comeback {
 
     /// Records that `request` has started `epoch`.
     pub fn succeeded(&mut self, request: &Request, epoch: Epoch) {
-        self.lent = Some(epoch).filter(|_| request.mode == Mode::Resume);
+        self.lent = (request.mode == Mode::Resume).then_some(epoch);
     }
 
     /// Whether [`Comeback::decide`] returns nothing more while `own` stays an RO.

@@ -1,7 +1,6 @@
 //! Checks that writes and strong reads resume without an operator, while the faults last.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -85,7 +84,7 @@ impl LivenessCheck {
         bed: &mut T,
         workload: &Progress,
         strong_reads: u64,
-        observer: impl Future<Output = Infallible>,
+        observer: impl Future<Output = !>,
         explain: impl AsyncFnMut(&T) -> Explanation<W>,
     ) -> Result<Option<W>, String> {
         let check = async {

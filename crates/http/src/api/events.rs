@@ -1,6 +1,5 @@
 //! Server-Sent Events: the task that produces a stream, and the response that carries it.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::marker::PhantomData;
@@ -50,7 +49,7 @@ fn stream_response(events: impl Stream<Item = Result<Encoded>> + Send + 'static)
         Encoded::Buffered(format!("event: failure\nretry: 500\ndata: {}\n\n", error.json()).into())
     };
     let parts = events.flat_map(move |events| events.unwrap_or_else(failure).parts());
-    let mut response = response(EVENT_STREAM, Body::from_stream(parts.map(Ok::<_, Infallible>)));
+    let mut response = response(EVENT_STREAM, Body::from_stream(parts.map(Ok::<_, !>)));
     // Otherwise nginx holds events back.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response

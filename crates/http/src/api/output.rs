@@ -1,6 +1,5 @@
 //! Encodes responses. Their memory is charged until the socket has taken them (C4).
 
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -119,8 +118,7 @@ impl Encoder {
         Ok(match self.encode(bytes, write).await? {
             Encoded::Buffered(text) => response(JSON, text),
             chunked => {
-                let mut response =
-                    response(JSON, Body::from_stream(chunked.parts().map(Ok::<_, Infallible>)));
+                let mut response = response(JSON, Body::from_stream(chunked.parts().map(Ok::<_, !>)));
                 response.headers_mut().insert(CONTENT_LENGTH, length.into());
                 response
             }

@@ -59,7 +59,7 @@ declare_settings! {
                    compaction need.",
         },
         pub scrub_every: Option<Duration> {
-            default: Some(Duration::from_secs(24 * 60 * 60)),
+            default: Some(Duration::from_hours(24)),
             parse: "duration_or_off",
             show: "show_duration_or_off",
             check: |every| off_or_within(*every, Duration::from_millis(10)..=TIME_MAX, "10ms to 30 days"),

@@ -157,7 +157,7 @@ impl Memory {
     fn take(&self, more: u64, total: u64, purpose: Use) -> Result<(), Error> {
         let limit = self.ledger().limit(purpose);
         let add = |sum: u64| sum.checked_add(more).filter(|sum| *sum <= limit);
-        let Err(sum) = self.0.buffered.fetch_update(Relaxed, Relaxed, add) else {
+        let Err(sum) = self.0.buffered.try_update(Relaxed, Relaxed, add) else {
             self.shed_overdraft();
             return Ok(());
         };

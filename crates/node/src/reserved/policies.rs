@@ -107,8 +107,11 @@ impl Policies {
 
     /// The policy that applies to a shard.
     pub fn of(&self, shard: &str) -> Option<&RetentionPolicy> {
+        if shard.starts_with(EXEMPT) {
+            return None;
+        }
         // Find the longest match by shortening `rest`. Invariant: every policy that matches `shard` matches `rest`.
-        let mut rest = Some(shard.as_bytes()).filter(|_| !shard.starts_with(EXEMPT))?;
+        let mut rest = shard.as_bytes();
         loop {
             let policy = self.policies
                 [..self.policies.partition_point(|policy| policy.prefix.as_bytes() <= rest)]

@@ -117,9 +117,7 @@ impl<T: Item> Queue<T> {
 
     pub(super) fn pop_front(&mut self) -> Option<T> {
         let item = self.chunks.front_mut()?.pop_front()?;
-        if self.chunks.front().is_some_and(VecDeque::is_empty) {
-            self.chunks.pop_front();
-        }
+        self.chunks.pop_front_if(|chunk| chunk.is_empty());
         self.held.remove(item.bytes());
         Some(item)
     }

@@ -252,6 +252,5 @@ pub(super) fn outside_block(command: &str) -> SqlError {
 
 /// An identifier, cut as PostgreSQL cuts it.
 fn shortened(name: &str) -> &str {
-    let end = (0..=NAME_BYTES_MAX).rev().find(|end| name.is_char_boundary(*end));
-    &name[..end.unwrap_or(0)]
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
 }

@@ -12,7 +12,7 @@ fn exchange(
     given: &str,
     (secret, salt, iterations): (&str, &[u8], usize),
 ) -> Option<(Proof, String)> {
-    let salted = gen_salted_password(secret, salt, iterations);
+    let salted = gen_salted_password(secret, salt, iterations).unwrap();
     let verifier = ScramSecret::verifier_from_salted_password(salt.into(), salted, iterations);
     let client = Exchange::start();
     let (challenge, node) = ScramServerAuth::new()

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use headwater_settings::file::BOM;
-use toml_edit::{DocumentMut, ImDocument, Item, Value};
+use toml_edit::{Document, DocumentMut, Item, Value};
 
 use crate::file::read_text;
 use crate::{NODE, SecurityError, User};
@@ -104,7 +104,7 @@ impl fmt::Display for UsersFile {
 /// `text` up to the first table header that TOML rejects. A header that is merely repeated is valid at the start of the next part.
 fn first_part(text: &str) -> &str {
     let split = || {
-        let error_at = ImDocument::parse(text).err()?.span()?.start;
+        let error_at = Document::parse(text).err()?.span()?.start;
         let (part, rest) = text.split_at(text.get(..error_at)?.rfind('\n')? + 1);
         rest.trim_start().starts_with('[').then_some(part)
     };
@@ -121,7 +121,7 @@ fn without_values(message: &str) -> String {
 
 /// Offsets that fall on every line of a user's entry, except on comment lines.
 fn entry_offsets(part: &str, name: &str) -> Vec<usize> {
-    match ImDocument::parse(part).expect(VALID).get(name) {
+    match Document::parse(part).expect(VALID).get(name) {
         Some(Item::Table(table)) => {
             let values = table.iter().filter_map(|(_, value)| value.span()).flatten();
             table.span().map(|header| header.start).into_iter().chain(values).collect()

@@ -7,7 +7,9 @@ use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pgwire::api::auth::sasl::scram::{SCRAM_ITERATIONS, ScramSecret, gen_salted_password, random_nonce};
+use pgwire::api::auth::sasl::scram::{
+    MAX_SCRAM_ITERATIONS, SCRAM_ITERATIONS, ScramSecret, gen_salted_password, random_nonce,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::scram::ITERATIONS_MAX;
@@ -29,7 +31,7 @@ pub(super) struct Verifier {
 
 impl Verifier {
     fn new(salt: Vec<u8>, iterations: usize, secret: &str) -> Verifier {
-        let salted = gen_salted_password(secret, &salt, iterations);
+        let salted = salted_password(secret, &salt, iterations);
         match ScramSecret::verifier_from_salted_password(salt, salted, iterations) {
             ScramSecret::Verifier { salt, iterations, stored_key, server_key } => {
                 Verifier { iterations, salt, stored_key, server_key }
@@ -51,7 +53,7 @@ impl Verifier {
     /// A verifier that matches no secret. Its salt looks generated, but depends only on `key` and `name`.
     pub(super) fn decoy(key: &[u8], name: &str) -> Verifier {
         // One iteration is an HMAC.
-        let random = gen_salted_password(&STANDARD.encode(key), name.as_bytes(), 1);
+        let random = salted_password(&STANDARD.encode(key), name.as_bytes(), 1);
         let salt = STANDARD.encode(&random[..SALT_BYTES]).into_bytes();
         let (stored_key, server_key) = (vec![0; KEY_BYTES], vec![0; KEY_BYTES]);
         Verifier { iterations: SCRAM_ITERATIONS, salt, stored_key, server_key }
@@ -70,6 +72,12 @@ impl Verifier {
         let Verifier { iterations, salt, stored_key, server_key } = self.clone();
         ScramSecret::Verifier { iterations, salt, stored_key, server_key }
     }
+}
+
+/// Invariant: a verifier's iterations are between 1 and [`ITERATIONS_MAX`], all of which pgwire accepts.
+fn salted_password(secret: &str, salt: &[u8], iterations: usize) -> Vec<u8> {
+    const { assert!(ITERATIONS_MAX as usize <= MAX_SCRAM_ITERATIONS) };
+    gen_salted_password(secret, salt, iterations).expect("the iteration count is within pgwire's limits")
 }
 
 impl TryFrom<String> for Verifier {

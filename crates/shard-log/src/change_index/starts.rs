@@ -22,8 +22,7 @@ fn common_bytes(a: &str, b: &str) -> usize {
 
 /// The shortest text that is above `lower`, and not above `upper`.
 pub(super) fn between(lower: &str, upper: &str) -> Box<str> {
-    let end = (common_bytes(lower, upper) + 1..upper.len()).find(|end| upper.is_char_boundary(*end));
-    upper[..end.unwrap_or(upper.len())].into()
+    upper[..upper.ceil_char_boundary(common_bytes(lower, upper) + 1)].into()
 }
 
 impl Starts {

@@ -1,6 +1,5 @@
 //! Loom models of modification timestamps, the linear Lamport timestamp, and waits for a log position.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
@@ -145,7 +144,7 @@ fn r1_a_shared_load_is_as_new_as_each_read_that_it_serves() {
             move || {
                 let visible = word.load(Ordering::Acquire);
                 let now = || Nanos(clock.fetch_add(1, Ordering::AcqRel));
-                let load = || Ok::<_, Infallible>(word.load(Ordering::Acquire));
+                let load = || Ok::<_, !>(word.load(Ordering::Acquire));
                 let Ok((stamp, _)) = lamport.load(now(), now, load);
                 assert!(stamp.lsn.get() >= visible, "{stamp:?} serves a read that has seen {visible}");
             }

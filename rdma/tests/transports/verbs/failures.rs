@@ -17,8 +17,7 @@ fn forged(table: Export, forge: fn(&mut [u64])) -> (Arc<dyn Link>, Arc<dyn Link>
     let between = thread::spawn(move || {
         let mut bytes = [0; 8 * WORDS];
         from_owner.read_exact(&mut bytes).unwrap();
-        let mut words: Vec<u64> =
-            bytes.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap())).collect();
+        let mut words: Vec<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         forge(&mut words);
         to_peer.write_all(&words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>()).unwrap();
         to_peer.read_exact(&mut bytes).unwrap();

@@ -50,7 +50,7 @@ fn first_sentinel(data_dir: &Path) -> Option<Lsn> {
         let file = fs::read(segment).ok()?;
         let log = file.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
         if log != vec![0; log.len()] {
-            let mut words = log.chunks_exact(8).zip((first..).step_by(8));
+            let mut words = log.as_chunks::<8>().0.iter().zip((first..).step_by(8));
             let (_, lsn) =
                 words.find(|(word, lsn)| **word == (lsn + 1).wrapping_mul(SENTINEL_FACTOR).to_le_bytes())?;
             return Some(Lsn::new(lsn));

@@ -1,6 +1,5 @@
 //! Checks that writes resume without an operator, while the faults of a turn last.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
@@ -146,7 +145,7 @@ impl Cluster {
 }
 
 /// Keeps writing to one node, so that no client's timeout counts toward an outage.
-async fn probe(node: &Node, check: &LivenessCheck) -> Infallible {
+async fn probe(node: &Node, check: &LivenessCheck) -> ! {
     let shard = ShardName::new("liveness").expect("the name is valid");
     let mut head: Option<Seqno> = None;
     loop {

@@ -1,6 +1,5 @@
 //! Seeds with an archive, to which their nodes may also offload history files.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use headwater_archive::{Archive, ArchiveError, PrunePlan};
@@ -71,7 +70,7 @@ impl Cluster {
     }
 
     /// Does what the manual tells an operator to do with a corrupt object that the RW has not offloaded itself.
-    pub(super) async fn delete_corrupt_objects(&self) -> Infallible {
+    pub(super) async fn delete_corrupt_objects(&self) -> ! {
         loop {
             tokio::time::sleep(OPERATOR_DELAY).await;
             for node in &self.nodes {
