@@ -20,8 +20,7 @@ pub(crate) fn script(name: &str) -> PathBuf {
 
 /// Where `scripts/install-deps --postgres` puts the drivers: in the folder that everything is built in.
 pub(crate) fn drivers() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let drivers = test.ancestors().nth(3).unwrap().join("postgres-clients");
+    let drivers = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("postgres-clients");
     assert!(drivers.exists(), "the drivers are missing: run `scripts/install-deps --postgres`");
     drivers
 }

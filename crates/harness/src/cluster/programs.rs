@@ -21,8 +21,9 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
             return Some(Path::new(&prebuilt).join(name)).filter(|path| path.is_file());
         }
         build_once(output_dir, name == ABLATIONS);
+        return Some(output_dir.join(name)).filter(|path| path.is_file());
     }
-    // Tests and examples are one directory below the programs.
+    // Examples are one directory below the programs.
     executable.ancestors().skip(1).take(2).map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
@@ -31,11 +32,12 @@ pub fn program(name: &str) -> PathBuf {
     find_program(name).unwrap_or_else(|| panic!("{name} is missing: run `cargo build --workspace` first"))
 }
 
-/// `<target>/<profile>`, if `executable` is a test: `<target>/<profile>/deps/<name>-<hash>`.
+/// `<target>/<profile>`, if `executable` is a test: `<target>/<profile>/build/<package>/<hash>/out/<name>-<hash>`.
 fn test_output_dir(executable: &Path) -> Option<&Path> {
     let (_, hash) = executable.file_name()?.to_str()?.rsplit_once('-')?;
-    let dir = executable.parent()?;
-    dir.parent().filter(|_| dir.ends_with("deps") && u64::from_str_radix(hash, 16).is_ok())
+    let build_dir = executable.ancestors().nth(4)?;
+    let is_test = build_dir.ends_with("build") && executable.parent()?.ends_with(Path::new(hash).join("out"));
+    build_dir.parent().filter(|_| is_test)
 }
 
 fn build_once(output_dir: &Path, ablations: bool) {
@@ -84,10 +86,13 @@ mod tests {
     #[test]
     fn only_tests_build_programs() {
         let this_test = env::current_exe().unwrap();
-        assert_eq!(test_output_dir(&this_test), this_test.ancestors().nth(2));
-        for other in
-            ["/usr/bin/headwater", "/opt/deps/headwater", "/opt/deps/headwater-cli", "/opt/headwater-2"]
-        {
+        assert_eq!(test_output_dir(&this_test), this_test.ancestors().nth(5));
+        for other in [
+            "/usr/bin/headwater",
+            "/opt/build/a/b/out/headwater",
+            "/opt/build/a/b/out/headwater-cli",
+            "/opt/headwater-2",
+        ] {
             assert_eq!(test_output_dir(Path::new(other)), None, "{other}");
         }
     }

@@ -72,7 +72,7 @@ fn errors_name_the_line_and_no_secret() {
         ("[ann]\nshards = '\u{ffff}'\n", 2, "U+FFFF"),
         ("[ann]\nshards = [7654321]\n", 2, "a list of prefixes"),
         ("[ann]\nrole = 'king'\n", 2, "king"),
-        ("\n\n[ann\n", 3, "table header"),
+        ("\n\n[ann\n", 3, "unclosed table"),
         (&format!("\n{}", user.entry(NODE)), 2, "cluster's own"),
         (&format!("{}[ann]\nrole = 'reader'\n", user.entry("ann")), 4, "missing field `password`"),
     ] {
