@@ -77,7 +77,9 @@ mod tests {
 
     fn headers(text: &str) -> HeaderMap {
         let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
-        pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+        pairs
+            .map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
+            .collect()
     }
 
     #[test]
