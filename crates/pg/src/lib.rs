@@ -67,9 +67,9 @@
 //! There are no system catalogs, but these clients' catalog queries are recognized:
 //!
 //! - psql 15 and 18: `\d`, `\dt`, `\di` and `\dn`, also with `+` and name patterns, and `\l`.
-//! - SQLAlchemy 2.0 with psycopg2 or psycopg 3: connecting, `create_all`, `drop_all`, `has_table`,
+//! - SQLAlchemy 2.0 and 2.1 with psycopg2 or psycopg 3: connecting, `create_all`, `drop_all`, `has_table`,
 //!   `has_schema`, `get_table_names` and `get_schema_names`.
-//! - postgres.js 3: the array types that it reads when it connects.
+//! - postgres.js 3: the array types that it reads when it connects. Version 4 needs no catalog query.
 //!
 //! Other catalog queries fail with 0A000, including those of SQLAlchemy's column reflection and of `pg_dump`.
 //!

@@ -43,6 +43,8 @@ pub(crate) struct Wire {
     socket: MaybeTls,
     input: Input,
     pub(crate) out: BytesMut,
+    /// Where the output that can still be withdrawn starts in `out`. A flush resets it.
+    provisional: Option<usize>,
     /// The size of the allocation of `out`, if it exceeds [`UNCHARGED_BYTES`].
     out_charge: BufferCharge,
     /// The size limit of a message.
@@ -72,7 +74,17 @@ impl Wire {
             MaybeTls::Tls(tls) => SocketMeter::new(tls.get_ref().0, true, &account),
             _ => unreachable!("the listener accepts only TCP"),
         };
-        Wire { meter, socket, input, out: BytesMut::new(), out_charge, message_bytes_max, account, stop }
+        Wire {
+            meter,
+            socket,
+            input,
+            out: BytesMut::new(),
+            provisional: None,
+            out_charge,
+            message_bytes_max,
+            account,
+            stop,
+        }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -181,6 +193,20 @@ impl Wire {
         }
     }
 
+    /// Makes the output from here on provisional, until the next flush or [`Wire::end_provisional`].
+    pub(crate) fn start_provisional(&mut self) {
+        self.provisional = Some(self.out.len());
+    }
+
+    /// Withdraws the provisional output, or makes it final.
+    pub(crate) fn end_provisional(&mut self, withdraw: bool) {
+        if let Some(start) = self.provisional.take()
+            && withdraw
+        {
+            self.out.truncate(start);
+        }
+    }
+
     /// Frees the empty output buffer if it is larger than `kept`.
     fn shrink_out(&mut self, kept: usize) {
         if self.out_charge.bytes() > kept as u64 {
@@ -192,6 +218,7 @@ impl Wire {
     /// Sends the queued output. Fails if the client stalls for [`STALL_MAX`], or for [`FAREWELL_MAX`] after the node
     /// has begun to stop.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        self.provisional = None;
         // `capacity` omits the bytes that were sent, so the largest value seen is the allocation's size.
         if self.out.capacity() > UNCHARGED_BYTES {
             self.out_charge.set(self.out_charge.bytes().max(self.out.capacity() as u64));

@@ -155,10 +155,12 @@ async fn postgres_js_works_with_its_defaults() {
     if nodejs::is_missing() {
         return;
     }
-    let cluster = unrecorded(0).await;
-    let mut node = Command::new("node");
-    node.env("NODE_PATH", drivers().join("node_modules")).arg(script("postgres_js.cjs"));
-    assert_eq!(run(node, &cluster.rw.pg_address().await).await, "as expected\n");
+    for version in ["3", "4"] {
+        let cluster = unrecorded(0).await;
+        let mut node = Command::new("node");
+        node.env("NODE_PATH", drivers().join("node_modules")).arg(script("postgres_js.cjs")).arg(version);
+        assert_eq!(run(node, &cluster.rw.pg_address().await).await, "as expected\n", "version {version}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

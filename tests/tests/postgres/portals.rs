@@ -3,7 +3,7 @@
 use headwater_tests::internal::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 use pgwire::messages::PgWireFrontendMessage as Message;
-use pgwire::messages::extendedquery::{Bind, Execute, Parse, Sync};
+use pgwire::messages::extendedquery::{Bind, Describe, Execute, Parse, Sync, TARGET_TYPE_BYTE_PORTAL};
 
 use crate::raw::Raw;
 use crate::script::{COLUMNS, play, summary, unrecorded};
@@ -57,6 +57,34 @@ async fn a_portal_has_the_rows_from_when_it_was_bound() {
         // The `Execute` that follows the query's `Bind` is for another portal.
         let pipeline = [bind("pw", ADD), bind("p", ROWS), [execute("pw"), execute("p")]];
         assert_eq!(sync(&mut sessions[0], pipeline.into_iter().flatten()).await, "0; 1");
+    }
+}
+
+#[tokio::test]
+async fn a_stale_plan_fails_its_bind_and_earlier_responses_stay() {
+    let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
+    for query in ["SELECT * FROM t", "INSERT INTO t VALUES ('a', 0, '') RETURNING *"] {
+        let mut responses = Vec::new();
+        for address in [postgresql.address(), &cluster.rw.pg_address().await] {
+            let mut sessions = [Raw::connect(address).await.unwrap()];
+            play(&mut sessions, &format!("0: DROP TABLE IF EXISTS t; CREATE TABLE t {COLUMNS}")).await;
+            let parse = Parse::new(Some("stale".into()), query.into(), Vec::new());
+            assert_eq!(sync(&mut sessions[0], [Message::Parse(parse)]).await, "");
+            let renamed = COLUMNS.replace("data", "other");
+            play(&mut sessions, &format!("0: DROP TABLE t; CREATE TABLE t {renamed}")).await;
+
+            let earlier = bind("p", "SELECT count(*) FROM t").into_iter().chain([execute("p")]);
+            let stale = [
+                Message::Bind(Bind::new(None, Some("stale".into()), Vec::new(), Vec::new(), Vec::new())),
+                Message::Describe(Describe::new(TARGET_TYPE_BYTE_PORTAL, None)),
+                Message::Execute(Execute::new(None, 0)),
+                Message::Sync(Sync::new()),
+            ];
+            let response = sessions[0].ask(earlier.chain(stale)).await.unwrap();
+            assert_eq!(summary(&response), "0A000", "{query}");
+            responses.push(response);
+        }
+        assert_eq!(responses[1], responses[0], "{query}");
     }
 }
 

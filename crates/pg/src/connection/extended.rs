@@ -14,7 +14,7 @@ use pgwire::messages::response::{EmptyQueryResponse, TransactionStatus};
 use super::output::{described, tag_of};
 use super::{Connection, Failure};
 use crate::cost::{ALLOCATION_BYTES, Charged, INLINE_BYTES_MAX, charge_statement, unblock_if};
-use crate::error::{SqlError, sqlstate};
+use crate::error::{Cause, SqlError, sqlstate};
 use crate::execute::Outcome;
 use crate::parse::Script;
 use crate::rows::Rows;
@@ -108,13 +108,19 @@ impl Connection {
                 Statement::Table(Access::Select(_)) | Statement::View { .. } | Statement::Introspection(_)
             )
         });
+        let has_table =
+            prepared.as_ref().is_some_and(|prepared| matches!(prepared.statement, Statement::Table(_)));
+        let execute_follows = (is_query || has_table) && self.wire.execute_follows(&name).await?;
         // If `Execute` follows at once, the client cannot tell which of the two messages took the snapshot.
-        let opened = (is_query && !self.wire.execute_follows(&name).await?).then(|| name.clone());
+        let opened = (is_query && !execute_follows).then(|| name.clone());
         let savepoint = self.session.savepoint_number();
         let portal = Portal { prepared, parameters, formats, progress: Progress::Bound, savepoint };
         self.portals.put(name, bytes, portal, &self.wire.account)?;
         if let Some(name) = opened {
             Box::pin(self.open(&name)).await?;
+        }
+        if execute_follows {
+            self.wire.start_provisional();
         }
         self.wire.put(PgWireBackendMessage::BindComplete(BindComplete::new()));
         Ok(())
@@ -178,7 +184,18 @@ impl Connection {
         Ok(())
     }
 
+    /// PostgreSQL reports a stale plan in response to `Bind`, and postgres.js 4 prepares the statement again only then.
+    /// Here, running the statement finds it, so the unsent responses to its `Bind` and `Describe` are withdrawn.
+    ///
+    /// Invariant: every `Execute` ends the provisional output, so the result of a statement is never withdrawn.
     pub(super) async fn execute(&mut self, message: &Execute) -> Result<(), Failure> {
+        let result = self.run_portal(message).await;
+        let is_stale = matches!(&result, Err(Failure::Sql(error)) if error.cause == Cause::StalePlan);
+        self.wire.end_provisional(is_stale);
+        result
+    }
+
+    async fn run_portal(&mut self, message: &Execute) -> Result<(), Failure> {
         let name = message.name.as_deref().unwrap_or_default();
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let Some(prepared) = portal.prepared.clone() else {

@@ -1,4 +1,4 @@
-//! The query with which postgres.js learns the array types when it connects.
+//! The query with which postgres.js 3 learns the array types when it connects.
 
 use pgwire::api::Type;
 

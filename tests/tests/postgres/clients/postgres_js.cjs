@@ -1,6 +1,10 @@
 // Uses postgres.js with its defaults: arrays, the fields of errors, cursors, and its cache of prepared statements.
 const assert = require("node:assert");
-const sql = require("postgres")();
+
+// The argument is the major version.
+const isVersion3 = process.argv[2] === "3";
+const postgres = isVersion3 ? require("postgres-3") : require("postgres").default;
+const sql = postgres();
 
 async function main() {
     await sql`CREATE SCHEMA app`;
@@ -8,7 +12,11 @@ async function main() {
     const insert = (sql, k, n, d = Buffer.from([0])) => sql`INSERT INTO app.t VALUES (${k}, ${n}, ${d})`;
     const keys = ["a", 'b,"\\'];
     await sql.begin((sql) => [...keys, "c"].map((key) => insert(sql, key, 0)));
-    for (const condition of [sql`IN ${sql(keys)}`, sql`= ANY(${keys})`, sql`= ANY(${sql.array(keys)})`]) {
+    const conditions = [sql`IN ${sql(keys)}`, sql`= ANY(${keys})`];
+    if (isVersion3) {
+        conditions.push(sql`= ANY(${sql.array(keys)})`);
+    }
+    for (const condition of conditions) {
         const found = [];
         await sql`SELECT k FROM app.t WHERE k ${condition} ORDER BY k`.cursor(([row]) => found.push(row.k));
         assert.deepStrictEqual(found, keys);
