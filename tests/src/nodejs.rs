@@ -10,7 +10,7 @@ const MAJOR_VERSION_MIN: u32 = 26;
 pub fn is_missing() -> bool {
     let missing = major_version().is_none_or(|major| major < MAJOR_VERSION_MIN);
     if missing {
-        report_skipped(&format!("Node.js {MAJOR_VERSION_MIN} or later is not installed"));
+        report_skipped(format!("Node.js {MAJOR_VERSION_MIN} or later is not installed"));
     }
     missing
 }
