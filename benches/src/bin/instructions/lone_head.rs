@@ -42,7 +42,7 @@ pub(crate) fn count() -> u64 {
     let dir = tempfile::tempdir().expect("cannot create a temporary directory");
     let (ready_file, log_file) = (dir.path().join("ready"), dir.path().join("log"));
     let log = || fs::read_to_string(&log_file).expect("cannot read the node's log");
-    let mut command = callgrind("<headwater_node::pace::Sliced<F> as *>::poll");
+    let mut command = callgrind("<headwater_node::pace::Sliced<*> as *>::poll");
     command.arg(Path::new(&programs).join("rw-node"));
     command.args(["--listen=127.0.0.1:0", "--pg-listen=off", "--http-listen=off", "--rdma=off"]);
     command.args(["--session-threads=1", "--ring-bytes=256KiB", "--entry-bytes-max=16KiB"]);
