@@ -89,6 +89,22 @@ async fn a_stale_plan_fails_its_bind_and_earlier_responses_stay() {
 }
 
 #[tokio::test]
+async fn a_write_that_turns_stale_after_its_bind_withdraws_no_other_result() {
+    let cluster = unrecorded(0).await;
+    let mut sessions = [Raw::connect(&cluster.rw.pg_address().await).await.unwrap()];
+    play(&mut sessions, &format!("0: CREATE TABLE t {COLUMNS}\n0: BEGIN")).await;
+    let write = bind("pw", "INSERT INTO t VALUES ('a', 0, '') RETURNING *");
+    assert_eq!(sync(&mut sessions[0], write).await, "");
+    let renamed = COLUMNS.replace("data", "other");
+    play(&mut sessions, &format!("0: DROP TABLE t; CREATE TABLE t {renamed}")).await;
+
+    let executions = [execute("p"), execute("pw"), Message::Sync(Sync::new())];
+    let pipeline = bind("p", "SELECT count(*) FROM t").into_iter().chain(executions);
+    let response = sessions[0].ask(pipeline).await.unwrap();
+    assert_eq!(response[2..], ["row 0", "done SELECT 1", "error 0A000", "ready Error"]);
+}
+
+#[tokio::test]
 async fn reading_ahead_saves_a_small_result_and_does_not_limit_large_ones() {
     let cluster = unrecorded(0).await;
     let address = cluster.rw.pg_address().await;
