@@ -13,3 +13,5 @@ scrape_configs:
       password_file: prometheus.secret
     file_sd_configs:
       - files: [targets/*.yml]
+        # Prometheus can miss the notification of a new file, and by default looks again only after five minutes.
+        refresh_interval: 15s
