@@ -22,7 +22,10 @@ use crate::fixtures::security::security_files;
 /// The job in the manual's example.
 const JOB: &str = "headwater-orders";
 /// A job that several clusters share.
-const SHARED_JOB: &str = "  - { job_name: headwater, file_sd_configs: [{ files: [targets.json] }] }\n";
+///
+/// Just after its start, Prometheus can miss the notification of a new file, so it also polls.
+const SHARED_JOB: &str =
+    "  - { job_name: headwater, file_sd_configs: [{ files: [targets.json], refresh_interval: 1s }] }\n";
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
