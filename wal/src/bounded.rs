@@ -4,19 +4,20 @@
 //! than the final state. A second attempt therefore loads no data for the entries that the log removes later.
 
 use std::collections::HashMap;
-use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::io::ErrorKind;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use headwater_protocol::{Lsn, Seqno, ShardName};
+use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::{Change, ColdStore, ShardLog, entries_memory, metas_memory};
+use rustix::io::Errno;
 
-use crate::checkpoint;
+use crate::checkpoint::{self, Budget, Metadata};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::layers::{LayerStore, Limits};
 use crate::record::{AnyRecord, Record};
 use crate::recovered::{Recovered, replay_each};
+use crate::segment;
 
 /// During replay, memory usage grows by at least this much between two evictions, unless it is near the bound.
 const EVICTED_BYTES_MIN: u64 = 4 << 20;
@@ -24,68 +25,8 @@ const EVICTED_BYTES_MIN: u64 = 4 << 20;
 /// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
 pub type RecoveredState = (ShardLog, Recovered<AnyRecord>, Lsn);
 
-/// Recovery's memory bound, and the entries whose data it need not load.
-pub(crate) struct Budget<'a> {
-    bytes_max: u64,
-    observe: &'a dyn Fn(u64),
-    /// Each shard's seqno below which committed records remove all entries, and the LSN of the last such record.
-    ///
-    /// Those entries are loaded with empty data. None survives recovery, because replay reaches the records that remove
-    /// them. A later entry can have the same seqno (T6).
-    cuts: HashMap<ShardName, (u64, Lsn)>,
-    /// The shards are only measured, so each keeps just its last entry.
-    pub(crate) only_counts: bool,
-}
-
-impl Budget<'_> {
-    pub(crate) fn unlimited() -> Budget<'static> {
-        Budget { bytes_max: u64::MAX, observe: &|_| {}, cuts: HashMap::new(), only_counts: false }
-    }
-
-    pub(crate) fn counting() -> Budget<'static> {
-        Budget { only_counts: true, ..Budget::unlimited() }
-    }
-
-    /// Whether the entry outlives recovery.
-    pub(crate) fn needs(&self, shard: &ShardName, seqno: u64, lsn: Lsn) -> bool {
-        self.cuts.get(shard).is_none_or(|(cut, at)| seqno >= *cut || lsn > *at)
-    }
-
-    /// Fails if `used` exceeds the bound while `path` is loaded.
-    pub(crate) fn check(&self, used: u64, path: &Path) -> Result<(), FileError> {
-        (self.observe)(used);
-        if used <= self.bytes_max {
-            return Ok(());
-        }
-        let why = format!(
-            "the data does not fit in memory: it needs more than the {} MiB that this process's limits leave for it. \
-             Start the node with more memory; `--memory-quota off` skips this check",
-            self.bytes_max >> 20
-        );
-        Err(FileError::of("load", path)(io::Error::new(ErrorKind::OutOfMemory, why)))
-    }
-
-    fn drop_needless_data(&self, record: &mut AnyRecord, lsn: Lsn) {
-        let drop_data = |shard: &ShardName, seqno: Seqno, data: &mut Bytes| {
-            if !self.needs(shard, seqno.get(), lsn) {
-                *data = Bytes::new();
-            }
-        };
-        match record {
-            AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
-                drop_data(shard, *seqno, data)
-            }
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::Erasure => {}
-            AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1, lsn),
-            AnyRecord::Commit(steps) => {
-                steps
-                    .iter_mut()
-                    .filter(|step| step.kind.adds())
-                    .for_each(|step| drop_data(&step.shard, step.first, &mut step.data));
-            }
-        }
-    }
-}
+/// A state and its store, which is empty if the state evicts nothing.
+type StateAndStore = (ShardLog, Arc<LayerStore>);
 
 impl AnyRecord {
     /// The memory of the entries that it adds, if they keep their metadata.
@@ -202,6 +143,46 @@ impl DataDir {
         let tail: u64 = recovered.tail.iter().map(|received| received.record.entries_memory()).sum();
         budget.check(log.memory_bytes() + tail, self.path())?;
         Ok(Some((log, recovered, whole.unwrap_or_default().max(store.horizon()))))
+    }
+
+    /// Loads the newest valid checkpoint into a new state, which is empty if there is none. Also returns the
+    /// checkpoint's metadata and consistency point.
+    ///
+    /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
+    /// older one or the complete log can replace it. Otherwise its error is returned.
+    pub(crate) fn load_checkpoint_within(
+        &self,
+        budget: &Budget<'_>,
+        new_log: &dyn Fn() -> Result<StateAndStore, FileError>,
+    ) -> Result<(StateAndStore, Option<(Metadata, Lsn)>), OpenError> {
+        let mut loaded = None;
+        let mut corrupt = Vec::new();
+        for (_, path) in checkpoint::list(self.path())? {
+            let log = new_log()?;
+            match checkpoint::load_within(&path, &log.0, budget, checkpoint::Missing::Fails) {
+                Ok((metadata, info)) => {
+                    loaded = Some((log, Some((metadata, info.whole))));
+                    break;
+                }
+                // `EIO` can mean a bad sector, so it counts as corruption. Other I/O errors do not.
+                Err(OpenError::Io(error))
+                    if error.source.raw_os_error() != Some(Errno::IO.raw_os_error()) =>
+                {
+                    return Err(error.into());
+                }
+                Err(error) => corrupt.push((path, error)),
+            }
+        }
+        let has_fallback = loaded.is_some()
+            || self.origin()? == Lsn::ZERO
+                && segment::list(self.path())?.first().is_some_and(|file| file.header.first == Lsn::ZERO);
+        for (path, error) in corrupt {
+            if !has_fallback {
+                return Err(error);
+            }
+            checkpoint::quarantine(&path, &error)?;
+        }
+        loaded.map_or_else(|| Ok((new_log()?, None)), Ok)
     }
 
     /// Collects the removals among the committed records after the newest readable checkpoint.

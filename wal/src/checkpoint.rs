@@ -77,19 +77,19 @@ use std::path::{Path, PathBuf};
 use headwater_protocol::{History, LastRecord, Lsn};
 use uuid::Uuid;
 
-use crate::data_dir::DAMAGED;
 use crate::error::{FileError, OpenError};
 use crate::segment::files_with;
 
 mod blocks;
-mod checkpointer;
+mod budget;
 mod expired;
 mod layout;
 mod load;
 mod receipts;
 mod write;
 
-pub use checkpointer::{Checkpointer, Sources};
+pub use crate::checkpointer::{Checkpointer, Sources};
+pub(crate) use budget::Budget;
 pub(crate) use layout::file_name;
 pub use layout::inspect_prefix;
 pub(crate) use load::{Missing, load_within, verify_while};
@@ -98,6 +98,9 @@ pub use write::{write, write_quiescent, write_with_pauses};
 
 #[allow(deprecated)]
 pub use crate::compat::{About, set_aside, write_alone};
+
+/// Extension of a checkpoint that could not be read.
+pub(crate) const DAMAGED: &str = "damaged";
 
 /// The log that a checkpoint belongs to, and its position in that log.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -13,8 +13,8 @@ use headwater_protocol::status::HistoryStatus;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{Change, ShardLog, Violation};
 
-use crate::bounded::{Budget, RecoveredState};
-use crate::checkpoint::{Info, Metadata};
+use crate::bounded::RecoveredState;
+use crate::checkpoint::{Budget, Info, Metadata};
 use crate::layers::{self, LayerStore, Progress, Worker};
 use crate::record::{AnyKind, COMMIT_KIND, Kind, Prepared};
 use crate::recover::walk_all;

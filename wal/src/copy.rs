@@ -10,6 +10,7 @@
 //! as received.
 
 mod queue;
+mod throttle;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,16 +23,16 @@ use headwater_sync::thread::{self, JoinHandle};
 use headwater_sync::{Condvar, Mutex};
 
 use self::queue::{Chunk, Queue};
+use self::throttle::Throttle;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, FlushError};
 use crate::flush_mark::FlushMarker;
 use crate::health::DiskHealth;
+use crate::identity::LogIdentity;
 use crate::marker::Marker;
 use crate::receive::Received;
 use crate::record::{AnyRecord, WORD_BYTES};
-use crate::recovered::LogIdentity;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
-use crate::space::Throttle;
 
 /// Records that no commit waits for are batched for this long.
 const BATCH_WINDOW: Duration = Duration::from_millis(5);
@@ -103,7 +104,8 @@ impl LogCopy {
             should_abort: Box::new(should_abort),
             dir,
         };
-        let (thread_shared, mut on_persisted) = (shared.clone(), on_persisted);
+        let thread_shared = shared.clone();
+        let mut on_persisted = on_persisted;
         let mut flush_marker = FlushMarker::new(&path);
         let run = move || {
             while let Some(mut chunks) = thread_shared.take(BATCH_WINDOW) {
@@ -238,7 +240,8 @@ impl Writer {
             let raise = || self.dir.raise_format(chunk.format);
             retry(self.dir.health(), &self.should_abort, FileError::is_out_of_resources, raise)?;
         }
-        let (mut at, mut words) = (*at, &words[..]);
+        let mut at = *at;
+        let mut words = &words[..];
         if chunk.ring_bytes > 0 {
             // The chunk starts an epoch. Recovery takes its segment as proof that the previous epoch is durable, so
             // that is flushed first. The segment must contain the epoch-start record before it gets its name.

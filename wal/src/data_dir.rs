@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `<first LSN>.wal` | a log segment (`segment.rs`) |
 //! | `lock` | locked by the process that has the directory open |
-//! | `node` | the node id, generated when the directory was empty, and the log format (`data_dir/node_file.rs`) |
+//! | `node` | the node id, generated when the directory was empty, and the log format (`node_file.rs`) |
 //! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode, the doubt and the absence (`data_dir/small_files.rs`) |
 //! | `pledge`, `members`, `commit`, `doubt`, `doubt-limit`, `restored-commit`, `state.creating` | the same, up to log format 3 |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
@@ -24,10 +24,12 @@
 
 pub(crate) mod absence;
 mod adopt;
+mod budget;
 mod clock_file;
 pub(crate) mod doubt;
+mod erasure;
 pub(crate) mod moved;
-mod node_file;
+mod node_id;
 pub(crate) mod read_only;
 mod reuse;
 mod separate;
@@ -53,18 +55,20 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use self::adopt::{ADOPTING, STAGED};
-use self::node_file::NodeFile;
-pub(crate) use self::reuse::quarantines;
-use self::small_files::{COMMIT, DOUBT, MEMBERS, NODE, PLEDGE, SmallFiles};
+use self::erasure::Erasure;
+use self::small_files::{COMMIT, DOUBT, MEMBERS, PLEDGE, SmallFiles};
+use crate::checkpoint::DAMAGED;
+use crate::dir_watch::{self, DirWatch};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
+use crate::layers;
+use crate::node_file::{NODE, NodeFile};
 use crate::recover::Doubt;
 use crate::reserve::{self, Reserve};
 use crate::segment::{
     BLOCK_BYTES, SEGMENT_EXTENSION, STATE_COPY, TEMP_EXTENSION, files_with, remove_temp_files, sync_dir,
 };
 use crate::space::Space;
-use crate::{dir_watch, layers};
 
 const LOCK_FILE: &str = "lock";
 const ORIGIN_FILE: &str = "log.origin";
@@ -86,6 +90,7 @@ pub struct DataDir {
     clock_file: Mutex<()>,
     pub(crate) reserve: Reserve,
     pub(crate) space: Space,
+    erasure: Mutex<Erasure>,
     health: DiskHealth,
     /// A checkpoint that starts at or after this LSN is due.
     pub(crate) checkpoint_request: Mutex<Lsn>,
@@ -133,6 +138,7 @@ impl DataDir {
             clock_file: Mutex::new(()),
             reserve: Reserve::default(),
             space: Space::default(),
+            erasure: Mutex::default(),
             health: DiskHealth::default(),
             checkpoint_request: Mutex::default(),
             _lock: lock,
@@ -328,6 +334,12 @@ impl DataDir {
         Ok(!files_of_log(&self.path)?.is_empty())
     }
 
+    /// The log is committed up to this LSN, even if no record says so. It is the latest horizon of the layers (H3).
+    pub(crate) fn known_committed(&self) -> Result<Lsn, FileError> {
+        let layers = layers::list(&self.path.join(layers::DIRECTORY))?;
+        Ok(layers.iter().map(|layer| layer.horizon).max().unwrap_or_default())
+    }
+
     /// Whether a fetched checkpoint is replacing the log, so that the files of both are incomplete.
     pub(crate) fn is_adopting(&self) -> Result<bool, FileError> {
         Ok(!files_with(&self.path, &[ADOPTING])?.is_empty())
@@ -354,11 +366,19 @@ impl DataDir {
         }
         fs::create_dir(&target).map_err(FileError::of("create", &target))?;
         sync_dir(&self.path)?;
-        let (_changing, mut node) = (self.changing_node.lock(), self.node.lock());
+        let _changing = self.changing_node.lock();
+        let mut node = self.node.lock();
         let target = move_log(&self.path, &self.files, &target)?;
         *node = NodeFile::read_or_create(&self.path, &self.files)?;
         *self.checkpoint_request.lock() = Lsn::ZERO;
         Ok(Some(target))
+    }
+}
+
+impl DirWatch {
+    /// Starts watching. Call it once per directory, before the log is opened for writing.
+    pub fn new(dir: &DataDir) -> DirWatch {
+        DirWatch::at(dir.path())
     }
 }
 
@@ -407,9 +427,6 @@ fn keeps_id(files: &SmallFiles, target: &Path) -> bool {
 /// Extension of a quarantine directory that is not complete yet.
 const MOVING: &str = "moving";
 
-/// Extension of a checkpoint that could not be read.
-pub(crate) const DAMAGED: &str = "damaged";
-
 const LOG_EXTENSIONS: [&str; 10] = [
     SEGMENT_EXTENSION,
     TEMP_EXTENSION,
@@ -433,14 +450,10 @@ fn files_of_log(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     Ok(files)
 }
 
-/// The node id in a data directory, if it has one.
-pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
-    Ok(NodeFile::read(dir)?.map(|node| node.id))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node_file::read_node_id;
 
     #[test]
     fn an_interrupted_first_start_can_be_repeated() {

@@ -14,8 +14,6 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::data_dir::DataDir;
-
 /// Device and inode.
 type FileId = (u64, u64);
 /// The files that must exist, each with its identity unless it may be rewritten.
@@ -38,15 +36,15 @@ pub struct FileLost {
 pub struct DirWatch(Arc<Expected>);
 
 impl DirWatch {
-    /// Starts watching. Call it once per directory, before the log is opened for writing.
-    pub fn new(dir: &DataDir) -> DirWatch {
+    /// Starts watching `dir`, which this process has locked.
+    pub(crate) fn at(dir: &Path) -> DirWatch {
         // The lock file stays open, so no other file can reuse its inode.
-        let lock = dir.path().join("lock");
+        let lock = dir.join("lock");
         let lock_id = file_id(&lock).ok();
-        let expected = Arc::new(Mutex::new([(lock, lock_id), (dir.path().join("node"), None)].into()));
+        let expected = Arc::new(Mutex::new([(lock, lock_id), (dir.join("node"), None)].into()));
         let mut watches = WATCHES.lock();
         watches.retain(|_, watch| watch.strong_count() > 0);
-        watches.insert(dir.path().to_owned(), Arc::downgrade(&expected));
+        watches.insert(dir.to_owned(), Arc::downgrade(&expected));
         DirWatch(expected)
     }
 
@@ -128,6 +126,7 @@ mod tests {
     use headwater_protocol::Lsn;
 
     use super::*;
+    use crate::data_dir::DataDir;
     use crate::segment::{Layout, SegmentWriter};
 
     const SECOND: Lsn = Lsn::new(1 << 20);

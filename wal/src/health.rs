@@ -49,8 +49,10 @@ impl Writes {
         let Some(began) = self.busy_since else { return };
         self.pending -= 1;
         self.busy_since = (self.pending > 0).then_some(now);
-        let (took, count) = (now - began, self.slow.map_or(0, |slow| slow.count).saturating_add(1));
-        (self.latest, self.latest_ended) = ([self.latest[1], took], Some(now));
+        let took = now - began;
+        let count = self.slow.map_or(0, |slow| slow.count).saturating_add(1);
+        self.latest = [self.latest[1], took];
+        self.latest_ended = Some(now);
         self.slow = (took > SLOW_WRITE).then_some(SlowWrites { count, latest_took: took, latest_ended: now });
     }
 
@@ -123,8 +125,8 @@ impl DiskHealth {
         *self.corruptions.lock() += 1;
     }
 
-    pub(crate) fn set_checkpoint_error(&self, error: Option<&FileError>) {
-        *self.checkpoint_error.lock() = error.map(ToString::to_string);
+    pub(crate) fn set_checkpoint_error(&self, error: Option<String>) {
+        *self.checkpoint_error.lock() = error;
     }
 
     pub(crate) fn set_low_space(&self, free_bytes: Option<u64>) {
@@ -165,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_write_is_still_timed_after_an_overlapping_one_ends() {
-        let (mut writes, now) = (Writes::default(), Instant::now());
+        let mut writes = Writes::default();
+        let now = Instant::now();
         writes.begin(now);
         writes.begin(now);
         writes.end(now + SLOW_WRITE);
@@ -176,7 +179,8 @@ mod tests {
 
     #[test]
     fn only_recent_consecutive_slow_writes_make_a_slow_disk() {
-        let (mut writes, mut now) = (Writes::default(), Instant::now());
+        let mut writes = Writes::default();
+        let mut now = Instant::now();
         for (took_ms, is_slow) in [(9000, false), (5, false), (1600, false), (1600, true), (1000, false)]
             .into_iter()
             .chain([(1100, false), (1200, true)])

@@ -13,9 +13,11 @@
 mod cache;
 mod clustering;
 mod compact;
+mod compacting;
 mod create;
 mod erase;
 mod evict;
+mod evicting;
 mod feed;
 mod file;
 mod lost;
@@ -44,6 +46,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 pub use headwater_layer::{LayerName, ReadAt, cover};
 use headwater_protocol::Lsn;
@@ -93,11 +96,8 @@ pub struct LayerStore {
     cache: Arc<cache::Cache>,
     scratch: Arc<scratch::Scratch>,
     compaction_error: Mutex<Option<String>>,
-    /// How often compaction has freed what it could.
-    pub(crate) compaction_rounds: AtomicU64,
-    /// Counts the changes of the disk's level, and the layers found corrupt. Each makes a survey due. Comparing these states
-    /// themselves would miss a change that a survey has acted on and that has been reversed since (W12).
-    survey_requests: AtomicU64,
+    /// When compaction last freed what it could.
+    pub(crate) cleaned_at: Mutex<Option<Instant>>,
     requested_end: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
@@ -107,8 +107,8 @@ impl LayerStore {
     /// The store of a data directory that has no log.
     pub fn empty(data_dir: &Path, limits: Limits) -> Arc<LayerStore> {
         let dir = data_dir.join(DIRECTORY);
-        let (cache, scratch) =
-            (cache::Cache::new(limits.cache_bytes()).into(), scratch::Scratch::new(dir.clone()).into());
+        let cache = cache::Cache::new(limits.cache_bytes()).into();
+        let scratch = scratch::Scratch::new(dir.clone()).into();
         Arc::new(LayerStore { dir, limits, cache, scratch, ..LayerStore::default() })
     }
 
@@ -174,7 +174,6 @@ impl LayerStore {
         }
         if is_corrupt && self.has(layer) && !layer.is_corrupt.swap(true, Relaxed) {
             tracing::error!(file = %layer.path.display(), %error, "corrupt history file");
-            self.survey_requests.fetch_add(1, Relaxed);
         }
         FileError::of("read", &layer.path)(error)
     }
@@ -210,10 +209,7 @@ impl LayerStore {
     }
 
     pub(crate) fn set_budget(&self, budget: DiskStatus) {
-        let mut current = self.scratch.budget.lock();
-        let has_changed = (current.low, current.exhausted) != (budget.low, budget.exhausted);
-        self.survey_requests.fetch_add(has_changed.into(), Relaxed);
-        *current = budget;
+        *self.scratch.budget.lock() = budget;
     }
 
     /// Frees the disk space of replaced layers that are still open, and of temporary files that are no longer needed.
@@ -262,12 +258,13 @@ pub fn status(log: &ShardLog, store: Option<&LayerStore>) -> Option<HistoryStatu
         status.corrupt_files += u64::from(layer.is_corrupt());
         status.end = layer.name.to;
     }
-    (status.read_bytes, status.written_bytes) =
-        (store.read_bytes.load(Relaxed), store.written_bytes.load(Relaxed));
+    status.read_bytes = store.read_bytes.load(Relaxed);
+    status.written_bytes = store.written_bytes.load(Relaxed);
     status.evictable_head_bytes = store.pressure.excess_heads(store.limits, true);
     status.error = store.pressure.error().or_else(|| store.compaction_error.lock().clone());
     let Offloading { bytes, fetched_bytes, error, .. } = &store.offloading;
-    (status.offloaded_bytes, status.fetched_bytes) = (bytes.load(Relaxed), fetched_bytes.load(Relaxed));
+    status.offloaded_bytes = bytes.load(Relaxed);
+    status.fetched_bytes = fetched_bytes.load(Relaxed);
     status.offload_error = error.lock().clone();
     Some(status)
 }

@@ -8,46 +8,75 @@
 //!
 //! Positions on the primary (RW): `published <= flushed <= appended <= reserved`, and
 //! `reserved - flushed <= ring bytes` (W6).
+//!
+//! # Reading order
+//!
+//! | Topic | Start with |
+//! | --- | --- |
+//! | Records and the ring buffer | `record.rs`, `ring.rs` |
+//! | Segment files | `segment.rs` |
+//! | Recovery of the log | `recover.rs`, `recovered.rs` |
+//! | Writing on an RW, and on an RO | `wal.rs`, `append.rs`, `flush.rs`; `copy.rs` |
+//! | The state on disk | [`checkpoint`], [`layers`], `bounded.rs`, `data_dir.rs` |
+//! | Background upkeep | `upkeep.rs` |
+//!
+//! The first four topics do not mention history files, which the code calls *layers*.
 
 #[cfg(not(target_endian = "little"))]
 compile_error!("log words are little-endian in memory and on disk");
 
+// Records and the ring buffer.
 mod error;
 mod record;
-mod ring;
 mod clock;
 mod cursor;
-mod segment;
-mod truncate;
-mod reserve;
-mod space;
-mod erasure;
-mod marker;
-mod flush_mark;
-mod data_dir;
-mod dir_watch;
+mod ring;
+mod receive;
+mod reader;
+
+// Segments, and the other files of the log.
 mod durable;
+mod dir_watch;
+mod segment;
+mod sentinel;
 mod direct;
 mod cow;
+mod marker;
+mod flush_mark;
+mod node_file;
+mod reserve;
+mod truncate;
+mod read_ahead;
 mod health;
+
+// Recovery of the log.
+mod identity;
+mod recover;
 mod recovered;
-mod bounded;
+
+// The open log of an RW, and an RO's copy.
 mod wal;
 mod append;
 mod flush;
-mod read_ahead;
-mod recover;
-mod receive;
-mod reader;
-mod recent;
 mod segment_reader;
-mod sentinel;
 mod range_verifier;
 mod integrity;
-mod scrub;
+mod recent;
 mod copy;
+
+// The state on disk. Only the modules from here on know of history files.
 pub mod checkpoint;
 pub mod layers;
+mod bounded;
+mod space;
+mod data_dir;
+
+// Background upkeep.
+mod upkeep;
+mod checkpointer;
+mod scrub;
+mod pace;
+
 mod compat;
 
 /// Shared between this workspace's crates, without any promise of stability.
@@ -59,6 +88,7 @@ pub mod internal {
     pub use crate::data_dir::moved::{is_copied, replace_members};
     pub use crate::data_dir::read_only::{LogEnd, ReadOnlyDir};
     pub use crate::data_dir::stored_mode::{StoredMode, reset_for_new_cluster, restored_mode};
+    pub use crate::upkeep::{Job, Outcome, Schedule, StopSignal, Workers, plan};
 }
 
 pub use append::Appender;
@@ -77,13 +107,14 @@ pub use error::{
 };
 pub use flush::{Flusher, InlineFlush, spawn_flusher};
 pub use health::DiskHealth;
+pub use identity::LogIdentity;
 pub use range_verifier::RangeVerifier;
 pub use reader::LogReader;
 pub use receive::{Received, Receiver};
 pub use recent::RecentLog;
 pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record, RecordInfo, now_ms};
 pub use recover::{Report, Torn, check_log};
-pub use recovered::{LogIdentity, LogState, Recovered};
+pub use recovered::{LogState, Recovered};
 pub use ring::{Ring, Words};
 pub use scrub::Scrubber;
 pub use segment_reader::{SegmentRange, SegmentReader};

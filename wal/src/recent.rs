@@ -15,9 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::ring::RingMemory;
+use crate::checkpoint;
+use crate::data_dir::DataDir;
+use crate::error::OpenError;
+use crate::identity::LogIdentity;
+use crate::ring::{RingMemory, Words};
 use crate::segment::Layout;
-use crate::{DataDir, LogIdentity, OpenError, Wal, Words, checkpoint};
+use crate::wal::Wal;
 use marks::{Mark, Marks, STRIDE_BYTES};
 
 /// The positions of quiet feeds trail the log by at least this fraction of the window, and at most three times as much.

@@ -24,15 +24,15 @@ use uuid::Uuid;
 
 use crate::checkpoint::{self, Metadata};
 use crate::cursor::Cursor;
-use crate::data_dir::read_node_id;
 use crate::error::{Corruption, FileError, Flaw, OpenError};
+use crate::identity::LogIdentity;
 use crate::marker;
+use crate::node_file::read_node_id;
 use crate::record::{
     AnyRecord, AnyRecordInfo, BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind,
     Record, WORD_BYTES, without_receipt,
 };
 use crate::record::{body_words, record_bytes};
-use crate::recovered::LogIdentity;
 use crate::segment::{self, Layout, SegmentFile, remove_if_exists};
 use crate::sentinel;
 pub(crate) use end::Doubt;

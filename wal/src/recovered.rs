@@ -3,17 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use headwater_protocol::{Epoch, History, LastRecord, Lsn};
+use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
-use rustix::io::Errno;
-use uuid::Uuid;
 
-use crate::bounded::Budget;
-use crate::checkpoint::{self, Metadata};
+use crate::checkpoint::Metadata;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
-use crate::layers;
-use crate::layers::LayerStore;
+use crate::identity::LogIdentity;
 use crate::receive::Received;
 use crate::record::{AnyRecord, Record};
 use crate::recover::{Doubt, LogFiles};
@@ -22,43 +18,6 @@ use crate::segment::{self, Layout};
 /// The most records, and about the most log, that are replayed together. Their shards must fit into the CPU's cache.
 const BATCH_RECORDS: usize = 128;
 const BATCH_BYTES: u64 = 256 << 10;
-
-/// A log's identity, the same on every node that has it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LogIdentity {
-    /// The cluster's name.
-    pub cluster: String,
-    /// The cluster id, generated at bootstrap.
-    pub cluster_id: Uuid,
-    /// The log bytes per segment, fixed for the life of the log.
-    pub segment_bytes: u64,
-    /// The ring buffer size of the newest epoch's RW, which bounds how far it can have appended past its
-    /// flushed LSN (E2).
-    pub ring_bytes: u64,
-    /// Its epochs.
-    pub history: History,
-}
-
-impl LogIdentity {
-    /// The metadata for a checkpoint of the state at `from`. Omits later epochs, which are not known to
-    /// belong to that state's log.
-    pub fn metadata(self, from: LastRecord) -> Metadata {
-        let LogIdentity { cluster, cluster_id, segment_bytes, mut history, .. } = self;
-        history.0.retain(|epoch| epoch.epoch <= from.epoch);
-        Metadata { cluster, cluster_id, segment_bytes, history, from }
-    }
-
-    /// The identity of a newly bootstrapped cluster's log.
-    pub fn bootstrap(cluster: &str, segment_bytes: u64) -> LogIdentity {
-        LogIdentity {
-            cluster: cluster.to_owned(),
-            cluster_id: Uuid::new_v4(),
-            segment_bytes,
-            ring_bytes: 0,
-            history: History::default(),
-        }
-    }
-}
 
 /// A recovered log, replayed as far as it is known to be durable on the RW.
 ///
@@ -103,49 +62,7 @@ impl<R> Recovered<R> {
     }
 }
 
-/// A state and its store, which is empty if the state evicts nothing.
-type StateAndStore = (ShardLog, Arc<LayerStore>);
-
 impl DataDir {
-    /// Loads the newest valid checkpoint into a new state, which is empty if there is none. Also returns the
-    /// checkpoint's metadata and consistency point.
-    ///
-    /// A corrupt checkpoint is quarantined, so that it is neither served nor relied on, provided that an
-    /// older one or the complete log can replace it. Otherwise its error is returned.
-    pub(crate) fn load_checkpoint_within(
-        &self,
-        budget: &Budget<'_>,
-        new_log: &dyn Fn() -> Result<StateAndStore, FileError>,
-    ) -> Result<(StateAndStore, Option<(Metadata, Lsn)>), OpenError> {
-        let (mut loaded, mut corrupt) = (None, Vec::new());
-        for (_, path) in checkpoint::list(self.path())? {
-            let log = new_log()?;
-            match checkpoint::load_within(&path, &log.0, budget, checkpoint::Missing::Fails) {
-                Ok((metadata, info)) => {
-                    loaded = Some((log, Some((metadata, info.whole))));
-                    break;
-                }
-                // `EIO` can mean a bad sector, so it counts as corruption. Other I/O errors do not.
-                Err(OpenError::Io(error))
-                    if error.source.raw_os_error() != Some(Errno::IO.raw_os_error()) =>
-                {
-                    return Err(error.into());
-                }
-                Err(error) => corrupt.push((path, error)),
-            }
-        }
-        let has_fallback = loaded.is_some()
-            || self.origin()? == Lsn::ZERO
-                && segment::list(self.path())?.first().is_some_and(|file| file.header.first == Lsn::ZERO);
-        for (path, error) in corrupt {
-            if !has_fallback {
-                return Err(error);
-            }
-            checkpoint::quarantine(&path, &error)?;
-        }
-        loaded.map_or_else(|| Ok((new_log()?, None)), Ok)
-    }
-
     /// Deletes the segments that end at or before `lsn`. A checkpoint must cover them.
     pub fn delete_segments(&self, segment_bytes: u64, lsn: Lsn) -> Result<(), FileError> {
         let layout = Layout { dir: self.path().to_owned(), segment_bytes };
@@ -195,13 +112,12 @@ impl DataDir {
         let mut tail = VecDeque::<Received<R>>::new();
         let mut largest = (0, Lsn::ZERO);
         let mut batch = Vec::new();
-        // The log is committed up to every layer's horizon (H3), even if no record carries such a commit LSN.
-        let layers = layers::list(&self.path().join(layers::DIRECTORY))?;
-        let horizon = layers.iter().map(|layer| layer.horizon).max().unwrap_or_default();
+        let committed = self.known_committed()?;
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
             tail.push_back(Received::new(convert(record)?, &info));
-            while let Some(received) = tail.pop_front_if(|received| received.end <= info.flushed.max(horizon))
+            while let Some(received) =
+                tail.pop_front_if(|received| received.end <= info.flushed.max(committed))
             {
                 applied = received.last_record();
                 batch.push(received);

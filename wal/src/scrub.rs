@@ -4,8 +4,8 @@
 //! It keeps no state on disk. Instead, each role starts with a pass, and the wall clock chooses where that begins.
 
 mod log;
-mod pace;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,11 +14,12 @@ use tracing::{debug, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::log::LogScrub;
-pub(crate) use self::pace::{Pace, drop_cached};
 use crate::data_dir::DataDir;
+use crate::identity::LogIdentity;
 use crate::layers::{Layer, LayerStore, lower_priority};
+use crate::pace::Pace;
 use crate::record::now_ms;
-use crate::recovered::LogIdentity;
+use crate::upkeep::{self, Job, Outcome, Schedule, plan};
 
 /// The delay of the first pass, and the poll interval while a pass waits for the node.
 const TICK: Duration = Duration::from_secs(1);
@@ -27,8 +28,6 @@ const TICK: Duration = Duration::from_secs(1);
 const START_DELAY: Duration = Duration::from_secs(60);
 /// A corrupt local layer is read again at this interval: the error may be transient, or an operator may restore the file.
 const RECHECK: Duration = Duration::from_secs(10);
-/// Each offloaded layer is downloaded in one of this many passes.
-const ARCHIVE_PASSES: u64 = 30;
 
 /// Scrubs one data directory for as long as a role lasts.
 pub struct Scrubber<'a> {
@@ -36,6 +35,71 @@ pub struct Scrubber<'a> {
     store: &'a LayerStore,
     pace: Pace<'a>,
     rechecked: Instant,
+}
+
+/// The job of the thread `scrub`.
+struct Scrubbing<'a> {
+    scrubber: Scrubber<'a>,
+    log: LogScrub<'a>,
+    reads_archive: bool,
+    started: Instant,
+    next: Option<Pass>,
+}
+
+#[derive(Clone, Copy)]
+struct Pass {
+    every: Duration,
+    due: Instant,
+    number: u64,
+}
+
+impl Job for Scrubbing<'_> {
+    /// A pass logs each file that it cannot read, and continues with the others.
+    type Error = Infallible;
+
+    fn schedule(&self) -> Schedule {
+        let recheck = self.scrubber.rechecked + RECHECK;
+        let next = self.next.map_or(recheck, |pass| pass.due.min(recheck));
+        Schedule::every(next.saturating_duration_since(Instant::now()))
+    }
+
+    fn round(&mut self, _: u32) -> Outcome<Infallible> {
+        self.scrubber.recheck();
+        let now = Instant::now();
+        let Some(pass) = self.next.filter(|pass| pass.due <= now) else { return Outcome::Idle };
+        self.next = Some(Pass { due: now + pass.every, number: pass.number + 1, ..pass });
+        self.scrub_all(pass);
+        Outcome::Done
+    }
+
+    fn show(&self, _: Option<&Infallible>) {}
+
+    fn log(&self, error: &Infallible) {
+        match *error {}
+    }
+}
+
+impl Scrubbing<'_> {
+    fn scrub_all(&mut self, Pass { every, number, .. }: Pass) {
+        let scrubber = &mut self.scrubber;
+        let began = Instant::now();
+        let mut is_complete = scrubber.scrub_layers(every, |layer| !layer.is_offloaded());
+        scrubber.wait_until(self.started + START_DELAY.min(every));
+        if let Err(error) = scrubber.dir.scrub_state() {
+            warn!(%error, "cannot repair the node's state; retrying in the next pass");
+            is_complete = false;
+        }
+        is_complete &= scrubber.scrub_log(&mut self.log, began + every.max(START_DELAY));
+        if self.reads_archive {
+            let is_due =
+                |layer: &Layer| layer.is_offloaded() && plan::scrubs_offloaded(number, layer.name.checksum);
+            is_complete &= scrubber.scrub_layers(every, is_due);
+        }
+        if is_complete && !scrubber.pace.is_stopped() {
+            scrubber.dir.health().end_scrub();
+            debug!(took = ?began.elapsed(), "scrub complete");
+        }
+    }
 }
 
 impl<'a> Scrubber<'a> {
@@ -48,39 +112,22 @@ impl<'a> Scrubber<'a> {
     ///
     /// `log` returns the log's identity, and an LSN up to which the node has committed, applied and flushed it.
     pub fn run(
-        mut self,
+        self,
         every: Option<Duration>,
         reads_archive: bool,
         log: &dyn Fn() -> Option<(LogIdentity, Lsn)>,
     ) {
         lower_priority();
-        let Some(every) = every else {
-            while self.wait_until(Instant::now() + RECHECK) {}
-            return;
-        };
-        let (started, mut log_scrub) = (Instant::now(), LogScrub::new(self.dir, log));
-        // By the wall clock, so that restarts and failovers continue the rotation.
-        let mut share = now_ms() / (every.as_millis() as u64).max(1);
-        let mut due = started + TICK.min(every);
-        while self.wait_until(due) {
-            let began = Instant::now();
-            let mut is_complete = self.scrub_layers(every, |layer| !layer.is_offloaded());
-            self.wait_until(started + START_DELAY.min(every));
-            if let Err(error) = self.dir.scrub_state() {
-                warn!(%error, "cannot repair the node's state; retrying in the next pass");
-                is_complete = false;
-            }
-            is_complete &= self.scrub_log(&mut log_scrub, began + every.max(START_DELAY));
-            if reads_archive {
-                let is_due = |layer: &Layer| layer.name.checksum % ARCHIVE_PASSES == share % ARCHIVE_PASSES;
-                is_complete &= self.scrub_layers(every, |layer| layer.is_offloaded() && is_due(layer));
-            }
-            if is_complete && !self.pace.is_stopped() {
-                self.dir.health().end_scrub();
-                debug!(took = ?began.elapsed(), "scrub complete");
-            }
-            (due, share) = (began + every, share + 1);
-        }
+        let is_stopped = self.pace.is_stopped;
+        let started = Instant::now();
+        let next = every.map(|every| Pass {
+            every,
+            due: started + TICK.min(every),
+            // By the wall clock, so that restarts and failovers continue the rotation.
+            number: now_ms() / (every.as_millis() as u64).max(1),
+        });
+        let log = LogScrub::new(self.dir, log);
+        upkeep::run(Scrubbing { scrubber: self, log, reads_archive, started, next }, is_stopped);
     }
 
     /// Returns whether the log and the checkpoints were found valid, or were replaced, by `deadline`.

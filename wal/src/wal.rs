@@ -21,9 +21,10 @@ use crate::clock::RecordClock;
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError, ReadError};
 use crate::flush::BatchWriter;
+use crate::identity::LogIdentity;
 use crate::marker;
 use crate::record::{AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words};
-use crate::recovered::{LogIdentity, LogState};
+use crate::recovered::LogState;
 use crate::ring::{Ring, Words};
 use crate::segment::{Layout, SegmentHeader, valid_segment_bytes};
 

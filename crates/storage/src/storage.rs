@@ -77,7 +77,8 @@ impl Storage {
         let (corrupt, valid): (Vec<_>, Vec<_>) = earlier.partition(|layer| layer.is_corrupt());
         let corrupt = corrupt.iter().filter(|layer| layer.bytes > 0 || layer.is_offloaded());
         copies.extend(corrupt.take(CORRUPT_FILES_MAX).map(|layer| layer.path.clone()));
-        (status.history_files, status.log_pending) = (valid.len() as u64, !is_done);
+        status.history_files = valid.len() as u64;
+        status.log_pending = !is_done;
         status.copies = copies.iter().map(|path| path.display().to_string()).collect();
         Some(status)
     }
@@ -113,7 +114,8 @@ impl Storage {
         });
         if let Some(dir) = dir {
             self.set_budget(host, dir);
-            let (is_rw, [log, start, newest, delete]) = (role.is_rw(), [(); 4].map(|()| role.clone()));
+            let is_rw = role.is_rw();
+            let [log, start, newest, delete] = [(); 4].map(|()| role.clone());
             if is_rw {
                 // Delete the files of a rebuild that a promotion interrupted. A failure only wastes disk space.
                 let _ = dir.staging().discard();

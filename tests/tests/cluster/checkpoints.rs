@@ -206,6 +206,32 @@ async fn a_corrupt_checkpoint_is_skipped() {
     cluster.assert_equal().await;
 }
 
+/// With one checkpoint and no log before it, a second corrupt file would cost the node its whole log.
+#[tokio::test(flavor = "multi_thread")]
+async fn u3_a_checkpoint_that_is_quarantined_at_a_start_is_replaced() {
+    let (mut cluster, load) = start(&["shm"]).await;
+    until_log_starts_after(&cluster.rw, 0).await;
+    until_log_starts_after(&cluster.ros[0], 0).await;
+    load.stop().await.assert_linearizable();
+    // Without a replacement, the second round would corrupt the last valid checkpoint.
+    for _ in 0..2 {
+        for node in [&mut cluster.ros[0], &mut cluster.rw] {
+            node.kill();
+            corrupt_newest_checkpoint(node);
+            node.set("checkpoint-bytes", "1GiB").start().await;
+        }
+        cluster.all_attached().await;
+        for node in [&cluster.rw, &cluster.ros[0]] {
+            assert!(!node.files("damaged").is_empty());
+            eventually("it has two checkpoints again", async || {
+                (node.files("checkpoint").len() == 2).then_some(())
+            })
+            .await;
+        }
+    }
+    cluster.assert_equal().await;
+}
+
 /// Otherwise a new RO would fetch and reject the same checkpoint for as long as the RW runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_rw_quarantines_a_corrupt_checkpoint_and_offers_the_previous_one() {

@@ -13,9 +13,9 @@ use headwater_shard_log::{
 };
 
 use super::blocks::Blocks;
+use super::budget::Budget;
 use super::layout::{Opened, REMOVAL_HEADER, RUN_ENTRIES_MAX, RUN_HEADER_BYTES, RunHeader, corrupt, word};
 use super::{Info, Metadata, expired, receipts};
-use crate::bounded::Budget;
 use crate::error::{CheckpointFlaw, FileError, OpenError};
 use crate::layers::{LayerStore, Limits};
 
@@ -75,7 +75,9 @@ fn install_all(
     budget: &Budget<'_>,
     missing: Missing,
 ) -> Result<(), OpenError> {
-    let (mut shards, mut entries, mut data_bytes) = (0, 0, 0);
+    let mut shards = 0;
+    let mut entries = 0;
+    let mut data_bytes = 0;
     log.begin_load(if opened.format.has_commits { formats::COMMITS } else { formats::FIRST });
     if let Some(since) = opened.format.meta_since {
         log.record(since, None).start_meta();
@@ -83,7 +85,8 @@ fn install_all(
     if let Some(since) = opened.format.format_4_since {
         log.record(since, None).start_format(formats::EPOCH_IDS);
     }
-    let (mut previous, mut sweep) = (None, expired::Sweep::new(log, opened));
+    let mut previous = None;
+    let mut sweep = expired::Sweep::new(log, opened);
     while !blocks.at_end() {
         let mut shard = match Item::read(&mut blocks, opened, budget, log.memory_bytes())? {
             Item::Shard(shard) => shard,
@@ -127,7 +130,8 @@ fn install_all(
             store.evict_stored_heads(log);
         }
     }
-    let (info, path) = (&opened.info, &opened.info.path);
+    let info = &opened.info;
+    let path = &opened.info.path;
     if blocks.chain() != opened.chain {
         return Err(corrupt(
             path,
@@ -161,7 +165,8 @@ pub(crate) fn verify_while(path: &Path, proceed: &mut dyn FnMut(u64) -> bool) ->
 /// About the memory that a checkpoint's evicted entries take in a state without a store. Reads one shard at a time.
 pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
     let opened = Opened::open(path)?;
-    let (mut blocks, mut memory) = (Blocks::new(&opened), 0u64);
+    let mut blocks = Blocks::new(&opened);
+    let mut memory = 0u64;
     while opened.layers_end.is_some() && !blocks.at_end() {
         if let Item::Shard(Shard { cold: Some(cold), .. }) =
             Item::read(&mut blocks, &opened, &Budget::counting(), 0)?
@@ -179,7 +184,8 @@ pub fn evicted_memory(path: &Path) -> Result<u64, OpenError> {
 /// The memory that a checkpoint's shards take in a state with a store. It reads the whole file, but keeps no entry.
 pub fn resident_memory(path: &Path) -> Result<u64, OpenError> {
     let opened = Opened::open(path)?;
-    let (mut blocks, Info { entries, data_bytes, .. }) = (Blocks::new(&opened), &opened.info);
+    let mut blocks = Blocks::new(&opened);
+    let Info { entries, data_bytes, .. } = &opened.info;
     let metas = opened.format.meta_since.map_or(0, |_| metas_memory(*entries));
     let mut memory = entries_memory(*entries, *data_bytes).saturating_add(metas);
     while !blocks.at_end() {
@@ -315,7 +321,8 @@ impl Shard {
         }
         let mut run = header;
         // Runs must not overlap: `earliest` is the seqno after the previous run.
-        let (mut earliest, mut loaded) = (0, 0);
+        let mut earliest = 0;
+        let mut loaded = 0;
         loop {
             if run.entries == 0 {
                 return Err(blocks.malformed("invalid run header"));
@@ -328,7 +335,9 @@ impl Shard {
             if run.first > earliest || shard.entries.is_empty() {
                 shard.entries.clear();
                 shard.metas.clear();
-                (shard.lo, shard.data_bytes, loaded) = (first, 0, 0);
+                shard.lo = first;
+                shard.data_bytes = 0;
+                loaded = 0;
                 shard.read_cold(blocks, opened, run.cold_words)?;
             } else if run.cold_words > 0 {
                 return Err(blocks.malformed("invalid run header"));
@@ -379,7 +388,8 @@ impl Shard {
         while let Some(cold) = &self.cold {
             let read = ColdRead::new(&self.name, cold, 0..self.lo.get(), true, COLD_SLICE_BYTES);
             let entries = store.read(&read).map_err(FileError::of("load", store.dir()))?;
-            let (last_lsn, mut bytes_left) = (entries.last().map(|(_, meta)| meta.lsn()), cold.data_bytes());
+            let last_lsn = entries.last().map(|(_, meta)| meta.lsn());
+            let mut bytes_left = cold.data_bytes();
             for (entry, meta) in entries {
                 if !meta.is_none() {
                     self.metas.push_front(meta);

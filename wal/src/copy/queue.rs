@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
+use super::throttle::Throttle;
 use crate::receive::Received;
 use crate::record::{AnyRecord, Record, WORD_BYTES};
-use crate::space::Throttle;
 
 /// The queue has no room from this size on. The last record may exceed it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;

@@ -105,7 +105,8 @@ impl DataDir {
 
     /// Starts to doubt a log whose last known epoch is `log_epoch`. A node without other members has none to ask.
     pub(crate) fn raise_doubt(&self, log_epoch: Epoch, doubt: Doubt) -> Result<(), OpenError> {
-        let (members, is_copy) = (self.members()?, self.is_copy());
+        let members = self.members()?;
+        let is_copy = self.is_copy();
         // A node persists an epoch's member list before it acknowledges anything in that epoch. A copy's list is as old as
         // its log, so any epoch and any member can have followed.
         let epoch = if is_copy { Epoch::MAX } else { log_epoch.max(members.epoch) };

@@ -11,17 +11,17 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 
-use super::node_file::NodeFile;
-use super::small_files::{COMMIT, DOUBT, MEMBERS, NODE, RESTORED_COMMIT, read_texts};
+use super::small_files::{COMMIT, DOUBT, MEMBERS, RESTORED_COMMIT, read_texts};
 use super::state::COPIES;
 use super::stored_mode::StoredMode;
 use super::{ADOPTING, LOCK_FILE, MOVING, parse, read_origin};
 use crate::checkpoint::{self, Metadata};
 use crate::error::{FileError, Flaw, OpenError};
 use crate::flush_mark::FlushMark;
+use crate::identity::LogIdentity;
+use crate::node_file::{NODE, NodeFile};
 use crate::record::{AnyRecord, AnyRecordInfo};
 use crate::recover::LogFiles;
-use crate::recovered::LogIdentity;
 use crate::segment::{SEGMENT_EXTENSION, files_with};
 use crate::{layers, marker};
 

@@ -67,7 +67,7 @@ impl DataDir {
 }
 
 /// The complete quarantine directories, `<why>-<n>`.
-pub(crate) fn quarantines(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
+pub(super) fn quarantines(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
         let path = entry.map_err(FileError::of("list", dir))?.path();

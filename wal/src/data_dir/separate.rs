@@ -16,11 +16,11 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::doubt::Limit;
-use super::node_file::NodeFile;
-use super::small_files::{COMMIT, DOUBT, DOUBT_LIMIT, MEMBERS, NODE, PLEDGE, RESTORED_COMMIT, write_durably};
+use super::small_files::{COMMIT, DOUBT, DOUBT_LIMIT, MEMBERS, PLEDGE, RESTORED_COMMIT, write_durably};
 use super::state::{Texts, decode, encode};
 use super::stored_mode::StoredMode;
 use crate::error::FileError;
+use crate::node_file::{NODE, NodeFile};
 use crate::segment::{STATE_COPY, remove_if_exists};
 
 type Validator = fn(&str) -> bool;

@@ -16,15 +16,14 @@ use std::path::{Path, PathBuf};
 use headwater_protocol::formats::EPOCH_IDS;
 use parking_lot::Mutex;
 
-use super::node_file::NodeFile;
 use super::separate::{self, SeparateFiles};
 use super::state::{COPIES, State, Texts};
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
+use crate::node_file::{NODE, NodeFile};
 use crate::reserve;
 use crate::segment::{TEMP_EXTENSION, sync_dir};
 
-pub(super) const NODE: &str = "node";
 pub(super) const PLEDGE: &str = "pledge";
 pub(super) const MEMBERS: &str = "members";
 pub(super) const COMMIT: &str = "commit";

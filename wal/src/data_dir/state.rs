@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::small_files::write_durably;
 use crate::durable::flush_data;
 use crate::error::FileError;
-use crate::scrub::drop_cached;
+use crate::pace::drop_cached;
 use crate::segment::BLOCK_BYTES;
 
 pub(super) const COPIES: [&str; 2] = ["state-a", "state-b"];

@@ -1,6 +1,6 @@
 //! Frees the disk space of removed entries, clusters layers, and corrects the sizes and removals of truncated shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,13 +16,11 @@ use super::policy::{self, Usage};
 use super::source::Reach;
 use super::{Layer, UNAVAILABLE, Worker};
 use crate::error::FileError;
+use crate::upkeep::plan::{DiskLevel, survey_pause};
 
 /// About the size of an entry in a layer, without its data.
 const ROW_BYTES: u64 = 16;
-/// A survey reads the indexes of all layers. The pause after it is this multiple of its duration, up to a limit.
-const SURVEY_PAUSE_FACTOR: u32 = 20;
-const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(600);
-const RETRY: Duration = Duration::from_secs(10);
+pub(super) const RETRY: Duration = Duration::from_secs(10);
 /// Retention is passing through a layer if it has found entries to remove in it this recently.
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Writes are heavy if the log grows by this fraction of a layer while that is clustered. Clustering then pauses for up
@@ -30,10 +28,6 @@ const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 const BUSY_DIVISOR: u64 = 16;
 const BUSY_PAUSE_FACTOR: u32 = 15;
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(30);
-
-fn survey_pause(took: Duration) -> Duration {
-    (took * SURVEY_PAUSE_FACTOR).min(SURVEY_PAUSE_MAX)
-}
 
 fn live_bytes(usages: &[Option<Usage>]) -> u64 {
     usages.iter().flatten().map(|usage| usage.live).sum()
@@ -45,26 +39,23 @@ struct Survey {
     usages: Vec<Option<Usage>>,
     /// The fragments of each valid layer on the disk.
     fragments: Vec<Option<Fragments>>,
+    /// Whether each layer counted as corrupt.
+    were_corrupt: Vec<bool>,
     /// Why an offloaded layer, and possibly later ones, could not be surveyed.
     skipped: Option<FileError>,
     /// Further shards wait for the correction of their sizes.
     has_more: bool,
 }
 
-/// The values whose change makes a survey due: removals of evicted entries, the last deletion, requests, and corrupt layers.
-type Triggers = (u64, Lsn, u64, usize);
-
-struct LastSurvey {
-    /// If it found nothing to do, the triggers and the number of layers before it began.
-    idle_at: Option<(Triggers, usize)>,
-    ended: Instant,
-    pause: Duration,
-}
-
-impl LastSurvey {
-    fn none() -> LastSurvey {
-        LastSurvey { idle_at: None, ended: Instant::now(), pause: Duration::ZERO }
-    }
+/// The result of a survey and its rewrites.
+pub(super) struct Compacted {
+    /// The number of new or postponed layers.
+    pub(super) count: usize,
+    /// The survey's duration.
+    pub(super) took: Duration,
+    /// The disk's level, and the ids of the corrupt layers, as it has acted on them (U1).
+    pub(super) disk: DiskLevel,
+    pub(super) corrupt: BTreeSet<u64>,
 }
 
 /// Sums the sizes of a shard's evicted entries. Those below `next` are counted.
@@ -79,7 +70,8 @@ struct Recount {
 ///
 /// Also returns the shard's latest removal, if the layer may have the last removed entry and its metadata is still needed.
 pub(super) fn lowest(log: &ShardLog, layer: &Layer, shard: &[u8]) -> (u64, Option<Removal>) {
-    let (shard, end) = (str::from_utf8(shard).unwrap_or_default(), layer.name.to);
+    let shard = str::from_utf8(shard).unwrap_or_default();
+    let end = layer.name.to;
     // T6: no layer gets an entry of a name that has expired by its end, so it never mixes two shards of one name.
     let of = |shard: &Shard| if shard.is_newer_than(end) { u64::MAX } else { shard.bounds().lo.get() };
     let (lowest, removal) = log.read_with_removal(shard, |shard, removal| (shard.map(of), removal));
@@ -90,55 +82,26 @@ pub(super) fn lowest(log: &ShardLog, layer: &Layer, shard: &[u8]) -> (u64, Optio
 }
 
 impl Worker {
-    pub(super) fn run_compactions(&self) {
-        let mut last = LastSurvey::none();
-        while self.sleep(TICK) {
-            self.compact_if_due(&mut last);
-        }
-    }
-
-    fn compact_if_due(&self, last: &mut LastSurvey) {
-        self.store.sweep();
-        let (requests, layers) = (self.store.survey_requests.load(Relaxed), self.store.layers());
-        let corrupt = layers.iter().filter(|layer| layer.is_corrupt()).count();
-        let triggers = (self.log.cold_removals(), self.log.deleted(), requests, corrupt);
-        let awaited = self.awaited_bytes.load(Relaxed);
-        let is_erasing = self.is_erasing();
-        let is_due = (awaited > 0 && self.can_cluster(awaited))
-            || last.idle_at.is_none_or(|(seen, count)| {
-                seen != triggers || layers.len() > count + policy::MERGED_MAX.min(count / 8)
-            });
-        let is_consistent =
-            || (self.progress)().is_some_and(|progress| progress.applied >= self.store.horizon());
-        // W12: appends wait for the next survey.
-        let is_urgent = self.store.scratch.budget.lock().exhausted || is_erasing;
-        let has_paused = last.ended.elapsed() >= if is_urgent { last.pause.min(RETRY) } else { last.pause };
-        if (is_erasing || !layers.is_empty() && is_due) && has_paused && is_consistent() {
-            let result = self.compact();
-            *last = LastSurvey {
-                idle_at: matches!(result, Ok((0, _))).then_some((triggers, layers.len())),
-                ended: Instant::now(),
-                pause: result.as_ref().map_or(RETRY, |(_, took)| survey_pause(*took)),
-            };
-            self.report(result.map(drop), &self.store.compaction_error);
-        }
-        self.store.compaction_rounds.fetch_add((has_paused || !is_due).into(), Relaxed);
-    }
-
     /// Surveys the layers, and rewrites those for which it pays. Returns the number of new or postponed ones, and the
     /// survey's duration.
     pub fn compact(&self) -> Result<(usize, Duration), FileError> {
+        self.survey_and_rewrite().map(|compacted| (compacted.count, compacted.took))
+    }
+
+    pub(super) fn survey_and_rewrite(&self) -> Result<Compacted, FileError> {
         self.store.fill_stubs();
-        let (began, applied) = (Instant::now(), self.applied());
-        let Survey { layers, mut usages, mut fragments, skipped, has_more } = self.survey()?;
+        let began = Instant::now();
+        let applied = self.applied();
+        let Survey { layers, mut usages, mut fragments, were_corrupt, skipped, has_more } = self.survey()?;
         let took = began.elapsed();
         // After a failure, the other rewrites may free the space for it.
         let erased = self.erase(&layers, &usages, applied);
-        if let Ok(count @ 1..) = erased {
-            return Ok((count, took));
-        }
-        let (mut is_postponed, mut awaits_expiry) = (skipped.is_some(), false);
         let disk = *self.store.scratch.budget.lock();
+        if let Ok(count @ 1..) = erased {
+            return Ok(Compacted { count, took, disk: DiskLevel::of(disk), corrupt: BTreeSet::new() });
+        }
+        let mut is_postponed = skipped.is_some();
+        let mut awaits_expiry = false;
         for (layer, usage) in layers.iter().zip(&mut usages) {
             if disk.low {
                 // W12: rewriting an offloaded layer takes disk space, so it gets no priority.
@@ -171,8 +134,13 @@ impl Worker {
             }
         }
         let began = Instant::now();
-        let count =
-            groups.len() + self.rewrite_corrupt()? + usize::from(is_postponed || awaits_expiry || has_more);
+        let corrupt_layers = self.store.corrupt_layers();
+        let corrupt = BTreeSet::from_iter(corrupt_layers.iter().map(|layer| layer.id));
+        // Both steps must have acted on the same state of each layer.
+        let has_changed =
+            layers.iter().zip(were_corrupt).any(|(layer, was)| was != corrupt.contains(&layer.id));
+        let needs_survey = is_postponed || awaits_expiry || has_more || has_changed;
+        let count = groups.len() + self.rewrite_corrupt(&corrupt_layers)? + usize::from(needs_survey);
         let took = took + began.elapsed();
         fragments
             .iter_mut()
@@ -181,7 +149,8 @@ impl Worker {
             .for_each(|(layer, _)| *layer = None);
         let clustered = self.cluster(&layers, &usages, &fragments, RETRY.max(survey_pause(took)))?;
         let error = erased.err().or(skipped.filter(|error| error.source.kind() != UNAVAILABLE));
-        error.map_or(Ok((count + clustered, took)), Err)
+        error
+            .map_or(Ok(Compacted { count: count + clustered, took, disk: DiskLevel::of(disk), corrupt }), Err)
     }
 
     /// Brings the entries of shards together, and returns the number of new layers. It starts none after `limit`, so that
@@ -194,10 +163,13 @@ impl Worker {
         limit: Duration,
     ) -> Result<usize, FileError> {
         let Some(bytes_min) = self.store.limits.clustered_bytes() else { return Ok(0) };
-        let (until, mut count) = (Instant::now() + limit, 0);
+        let until = Instant::now() + limit;
+        let mut count = 0;
         let awaited = self.awaited_bytes.swap(0, Relaxed);
         for group in clustering::groups(fragments, bytes_min) {
-            let (bytes, began, before) = (live_bytes(&usages[group.clone()]), Instant::now(), self.applied());
+            let bytes = live_bytes(&usages[group.clone()]);
+            let began = Instant::now();
+            let before = self.applied();
             if began > until {
                 break;
             }
@@ -218,16 +190,18 @@ impl Worker {
     /// Pauses while writes are heavy. Clustering `bytes` has just taken `took`, and began at the LSN `before`.
     fn yield_to_writes(&self, bytes: u64, took: Duration, mut before: Lsn) {
         let until = Instant::now() + (took * BUSY_PAUSE_FACTOR).min(BUSY_PAUSE_MAX);
-        let (heavy_rate, mut interval) = ((bytes / BUSY_DIVISOR) as f64 / took.as_secs_f64(), took);
+        let heavy_rate = (bytes / BUSY_DIVISOR) as f64 / took.as_secs_f64();
+        let mut interval = took;
         while self.applied().since(before) as f64 > heavy_rate * interval.as_secs_f64() {
-            (before, interval) = (self.applied(), TICK.min(until.saturating_duration_since(Instant::now())));
+            before = self.applied();
+            interval = TICK.min(until.saturating_duration_since(Instant::now()));
             if interval.is_zero() || !self.sleep(interval) {
                 return;
             }
         }
     }
 
-    fn can_cluster(&self, bytes: u64) -> bool {
+    pub(super) fn can_cluster(&self, bytes: u64) -> bool {
         self.store.has_room() && self.store.scratch.can_spare(bytes)
     }
 
@@ -274,7 +248,8 @@ impl Worker {
 
     /// A bounded number of the shards with inexact sizes. It starts where the previous survey ended, so that none starves.
     fn recounts(&self) -> BTreeMap<ShardName, Recount> {
-        let (after, mut recounts) = (self.last_recount.lock().take(), BTreeMap::new());
+        let after = self.last_recount.lock().take();
+        let mut recounts = BTreeMap::new();
         let removals = self.log.cold_removals();
         if removals == self.exact_at.load(Relaxed) {
             return recounts;
@@ -299,9 +274,16 @@ impl Worker {
     }
 
     fn survey(&self) -> Result<Survey, FileError> {
-        let (working, loads, mut recounts) = (self.store.working.read(), self.log.loads(), self.recounts());
-        let (end, mut done, mut skipped) = (self.store.end(), Lsn::ZERO, None);
-        let (mut layers, mut usages, mut fragments) = (Vec::new(), Vec::new(), Vec::new());
+        let working = self.store.working.read();
+        let loads = self.log.loads();
+        let mut recounts = self.recounts();
+        let end = self.store.end();
+        let mut done = Lsn::ZERO;
+        let mut skipped = None;
+        let mut layers = Vec::new();
+        let mut usages = Vec::new();
+        let mut fragments = Vec::new();
+        let mut were_corrupt = Vec::new();
         drop(working);
         while let Some(layer) = &self.store.layer_after(done).filter(|_| done < end) {
             self.check_stop()?;
@@ -318,27 +300,30 @@ impl Worker {
             }
             done = layer.name.to;
             layers.push(layer.clone());
-            fragments.push(layer.is_valid_file().then_some(found));
+            let is_corrupt = layer.is_corrupt();
+            were_corrupt.push(is_corrupt);
+            fragments.push((!is_corrupt && !layer.is_offloaded()).then_some(found));
             usages.push(match usage {
-                Ok(usage) if !layer.is_corrupt() => self.may_rewrite(layer).then_some(usage),
-                Err(error) if layer.is_offloaded() && !layer.is_corrupt() => {
+                Ok(usage) if !is_corrupt => self.may_rewrite(layer).then_some(usage),
+                Err(error) if layer.is_offloaded() && !is_corrupt => {
                     skipped.get_or_insert(error);
                     None
                 }
-                Err(error) if !layer.is_corrupt() => return Err(error),
+                Err(error) if !is_corrupt => return Err(error),
                 // A corrupt layer is dropped once all its entries are removed.
                 usage => usage.is_ok_and(|usage| usage.live == 0).then_some(Usage { total: 1, live: 0 }),
             });
         }
         let _working = self.store.working.read();
-        let (is_partial, mut has_more) = (self.last_recount.lock().is_some(), false);
+        let is_partial = self.last_recount.lock().is_some();
+        let mut has_more = false;
         for (name, Recount { cold, next, data_bytes }) in recounts {
             if next == cold.seqnos().end && loads == self.log.loads() {
                 self.log.correct_size(&name, &cold, data_bytes);
                 has_more = is_partial;
             }
         }
-        Ok(Survey { layers, usages, fragments, skipped, has_more })
+        Ok(Survey { layers, usages, fragments, were_corrupt, skipped, has_more })
     }
 
     fn survey_layer(
@@ -348,7 +333,8 @@ impl Worker {
         recounts: &mut BTreeMap<ShardName, Recount>,
         fragments: &mut Fragments,
     ) -> io::Result<Usage> {
-        let (mut cursor, mut usage) = (self.store.cursor(layer, reach)?, Usage::default());
+        let mut cursor = self.store.cursor(layer, reach)?;
+        let mut usage = Usage::default();
         while cursor.advance()? {
             let (lowest, inexact) = lowest(&self.log, layer, &cursor.run().shard);
             if let Some(removal) = inexact.filter(|removal| cursor.run().seqnos.contains(&removal.last.get()))
@@ -359,9 +345,11 @@ impl Worker {
                 self.log.correct_removal(&name, removal, *entry);
             }
             let run = cursor.run();
-            let (seqnos, data_bytes) = (run.seqnos.clone(), run.data_bytes);
+            let seqnos = run.seqnos.clone();
+            let data_bytes = run.data_bytes;
             let count = seqnos.end - seqnos.start;
-            let (bytes, live) = (data_bytes + count * ROW_BYTES, seqnos.end.saturating_sub(lowest));
+            let bytes = data_bytes + count * ROW_BYTES;
+            let live = seqnos.end.saturating_sub(lowest);
             let live = bytes * live.min(count) / count;
             usage = Usage { total: usage.total + bytes, live: usage.live + live };
             fragments.add(&run.shard, live);
@@ -388,6 +376,3 @@ impl Worker {
         Ok(usage)
     }
 }
-
-#[cfg(test)]
-mod tests;

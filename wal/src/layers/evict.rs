@@ -2,14 +2,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, Seqno};
 use headwater_shard_log::{Census, HeadCensus, Shard, ShardLog};
 
 use super::create::Draft;
-use super::maintenance::TICK;
 use super::{LayerStore, Worker, policy};
 use crate::error::FileError;
 use crate::reserve::check_free;
@@ -17,8 +14,6 @@ use crate::reserve::check_free;
 /// The most entries, and about the most bytes of data, that are read per acquisition of a shard's lock.
 const SLICE_ENTRIES: u64 = 256;
 const SLICE_BYTES: u32 = 256 << 10;
-/// A census scans all shards for evictable memory. Periodic ones are at least this multiple of their duration apart.
-const CENSUS_PAUSE_FACTOR: u32 = 100;
 
 impl LayerStore {
     /// Evicts the heads that were last used by `used_by` and that its layers have, and returns their number.
@@ -45,7 +40,8 @@ impl LayerStore {
 
     /// Tells whether the layer of an LSN can be read, if there is one. Otherwise its heads may have no other copy.
     fn validity(&self) -> impl Fn(Lsn) -> Option<bool> + use<> {
-        let (layers, has_archive) = (self.layers(), self.offloading.error.lock().is_none());
+        let layers = self.layers();
+        let has_archive = self.offloading.error.lock().is_none();
         move |lsn| {
             let layer = layers.get(layers.partition_point(|layer| layer.name.to < lsn))?;
             Some(!layer.is_corrupt() && (has_archive || !layer.is_offloaded()))
@@ -71,34 +67,10 @@ impl Worker {
         Ok(self.log.evict(self.store.end()) > 0 || !range.is_empty())
     }
 
-    pub(super) fn run_evictions(&self) {
-        let (pressure, mut last_census) = (&self.store.pressure, (Default::default(), Instant::now()));
-        while !self.is_stopped() {
-            let mut result = self.evict_excess();
-            pressure.is_urgent.store(false, Relaxed);
-            // Recount periodically: an append makes the shard's previous head evictable, which the total
-            // memory usage does not show.
-            // A repaired layer, an archive that is back, or log format 4 also makes heads evictable.
-            let layers =
-                (self.store.written_bytes.load(Relaxed), self.store.offloading.error.lock().is_some());
-            let inputs = (self.log.memory_bytes(), layers, self.log.format());
-            let began = Instant::now();
-            if pressure.kept() > 0 && inputs != last_census.0 && began >= last_census.1 && result.is_ok() {
-                self.census();
-                last_census = (inputs, began + TICK.max(began.elapsed() * CENSUS_PAUSE_FACTOR));
-                result = self.evict_excess();
-            }
-            if self.report(result, &pressure.error) {
-                thread::park_timeout(TICK);
-            } else {
-                self.sleep(Duration::from_secs(1));
-            }
-        }
-    }
-
     /// Finds out what can be evicted, and tells the writers.
-    fn census(&self) -> (Census, HeadCensus) {
-        let (before, entries) = (self.log.memory_bytes(), self.log.census());
+    pub(super) fn census(&self) -> (Census, HeadCensus) {
+        let before = self.log.memory_bytes();
+        let entries = self.log.census();
         let kept = before.min(self.log.memory_bytes()).saturating_sub(entries.evictable);
         let mut heads = HeadCensus::default();
         if self.store.limits.may_evict_heads(kept) {
@@ -111,7 +83,8 @@ impl Worker {
 
     /// Evicts the oldest entries if that is due, and writes at most one layer for them. Returns whether it did either.
     fn evict_batch(&self) -> Result<bool, FileError> {
-        let (_working, pressure) = (self.store.working.read(), &self.store.pressure);
+        let _working = self.store.working.read();
+        let pressure = &self.store.pressure;
         // Entries from before the format record have no LSN, so they all go into the first layer. That layer must
         // therefore reach the format record.
         let Some(first_end) = self.log.features().meta_since else { return Ok(false) };
@@ -120,7 +93,8 @@ impl Worker {
             return Ok(false);
         }
         pressure.resume_at.store(0, Relaxed);
-        let (limits, (entries, heads)) = (self.store.limits, self.census());
+        let limits = self.store.limits;
+        let (entries, heads) = self.census();
         let is_urgent = pressure.is_urgent.load(Relaxed);
         let end = policy::eviction_end(&entries, pressure.threshold(limits), self.store.end());
         // A waiting write takes the memory of other entries first.
@@ -153,10 +127,11 @@ impl Worker {
     /// The end for the next layer. `end` comes from sampling, which can miss large entries, so this halves the layer's
     /// range while it holds too much data, but not below `end_min`.
     pub(super) fn fit(&self, mut end: Lsn, end_min: Lsn) -> Result<Lsn, FileError> {
-        let (start, bytes_max) = (self.store.end(), 2 * policy::LAYER_BYTES_MAX);
+        let start = self.store.end();
+        let bytes_max = 2 * policy::LAYER_BYTES_MAX;
         loop {
-            let (bytes, half) =
-                (self.log.memory_in(&(start..end), bytes_max), start.advance(end.since(start) / 16 * 8));
+            let bytes = self.log.memory_in(&(start..end), bytes_max);
+            let half = start.advance(end.since(start) / 16 * 8);
             if bytes <= bytes_max || half <= start.max(end_min) {
                 if self.store.pressure.error().is_some() && self.store.dir.exists() {
                     // The previous eviction failed. Retry only if the layer fits on the disk, so that it does not take
@@ -172,7 +147,8 @@ impl Worker {
 
     /// Writes the resident entries of `range` to a layer. The caller holds `extending`.
     pub(super) fn write(&self, range: Range<Lsn>) -> Result<(), FileError> {
-        let (began, mut draft) = (self.applied(), Draft::new(&self.store, range.clone())?);
+        let began = self.applied();
+        let mut draft = Draft::new(&self.store, range.clone())?;
         for name in self.log.shards_where(|shard| !shard.resident_in(&draft.range).is_empty()) {
             let mut next = Some(0);
             while let Some(from) = next {

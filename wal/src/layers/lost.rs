@@ -65,7 +65,8 @@ impl LayerStore {
     ///
     /// It reads only the disk, so the result can include entries of offloaded layers whose stubs are empty.
     pub fn lost_entries(&self, log: &ShardLog) -> Vec<(ShardName, Range<u64>)> {
-        let (corrupt, mut lost) = (self.corrupt_layers(), Vec::new());
+        let corrupt = self.corrupt_layers();
+        let mut lost = Vec::new();
         let Some(span) = span(&corrupt) else { return lost };
         for (name, tally) in self.censuses(log, &corrupt).flat_map(|census| census.evicted) {
             lost.extend(tally.gaps_in(span.clone()).map(|gap| (name.clone(), gap.clone())));
@@ -76,7 +77,8 @@ impl LayerStore {
     /// The first entry of each shard whose only valid copy is in memory, because its layer is corrupt or missing. It is
     /// lost if it is evicted before that layer is repaired or rewritten.
     pub fn endangered_entries(&self, log: &ShardLog) -> Vec<(ShardName, Seqno)> {
-        let (corrupt, mut endangered) = (self.corrupt_layers(), Vec::new());
+        let corrupt = self.corrupt_layers();
+        let mut endangered = Vec::new();
         log.for_each_shard(|name, shard| {
             let mut resident = corrupt.iter().map(|layer| shard.resident_in(&layer.name.range()));
             let first =
@@ -87,7 +89,7 @@ impl LayerStore {
         endangered
     }
 
-    fn corrupt_layers(&self) -> Vec<Arc<Layer>> {
+    pub(super) fn corrupt_layers(&self) -> Vec<Arc<Layer>> {
         self.layers().iter().filter(|layer| layer.is_corrupt()).cloned().collect()
     }
 
@@ -155,14 +157,15 @@ impl LayerStore {
 impl Worker {
     /// Rewrites each corrupt layer whose entries are all removed or resident, such as heads. Returns the number of
     /// rewritten or postponed ones.
-    pub(super) fn rewrite_corrupt(&self) -> Result<usize, FileError> {
-        let (corrupt, loads) = (self.store.corrupt_layers(), self.log.loads());
+    pub(super) fn rewrite_corrupt(&self, corrupt: &[Arc<Layer>]) -> Result<usize, FileError> {
+        let loads = self.log.loads();
         if corrupt.is_empty() {
             return Ok(0);
         }
         let Some(progress) = (self.progress)() else { return Ok(0) };
-        let (mut unneeded, mut resident) = (corrupt.clone(), Vec::new());
-        for census in self.store.censuses(&self.log, &corrupt) {
+        let mut unneeded = corrupt.to_vec();
+        let mut resident = Vec::new();
+        for census in self.store.censuses(&self.log, corrupt) {
             self.check_stop()?;
             unneeded.retain(|layer| {
                 census.evicted.values().all(|tally| tally.gaps_in(layer.name.range()).next().is_none())

@@ -2,17 +2,19 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::AtomicU64;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::ShardLog;
 use parking_lot::Mutex;
-use tracing::{error, warn};
 
 use super::LayerStore;
+use super::compacting::Compacting;
+use super::evicting::Evicting;
 use crate::error::FileError;
+use crate::upkeep::{StopSignal, Workers, sleep_until};
 
 pub(super) const STACK_BYTES: usize = 512 << 10;
 pub(super) const TICK: Duration = Duration::from_secs(1);
@@ -49,7 +51,7 @@ pub struct Worker {
     pub(super) last_recount: Mutex<Option<ShardName>>,
     /// All sizes were exact at this value of [`ShardLog::cold_removals`].
     pub(super) exact_at: AtomicU64,
-    stop: AtomicBool,
+    stop: StopSignal,
 }
 
 impl Worker {
@@ -68,29 +70,36 @@ impl Worker {
             awaited_bytes: AtomicU64::new(0),
             last_recount: Mutex::default(),
             exact_at: AtomicU64::new(u64::MAX),
-            stop: AtomicBool::new(false),
+            stop: StopSignal::default(),
         }
     }
 
     /// Continues in the background.
     pub fn spawn(self) -> Result<Maintenance, FileError> {
-        let mut maintenance = Maintenance { worker: Arc::new(self), threads: Vec::new() };
-        let writer = maintenance.start("history-write", Worker::run_evictions)?;
-        *maintenance.worker.store.pressure.thread.lock() = Some(writer);
-        maintenance.start("history-compact", Worker::run_compactions)?;
-        Ok(maintenance)
+        let worker = Arc::new(self);
+        let failed = |error| FileError::of("start a thread for", &worker.store.dir)(error);
+        let mut threads = Workers::with_signal(worker.stop.clone());
+        let evicting = threads.start("history-write", Evicting::new(worker.clone())).map_err(failed)?;
+        threads.start("history-compact", Compacting::new(worker.clone())).map_err(failed)?;
+        *worker.store.pressure.thread.lock() = Some(evicting);
+        Ok(Maintenance { store: worker.store.clone(), _threads: threads })
     }
 
     /// A new layer's horizon: the LSN that a log must contain for the layer to be valid. Call it after choosing the
     /// entries. Waits until crash recovery is certain to reach that LSN (H5).
     pub(super) fn durable_horizon(&self) -> Result<Lsn, FileError> {
         let progress = || (self.progress)().ok_or_else(|| self.error("the log is not confirmed"));
-        let (horizon, mut last) = (progress()?.newest, (Lsn::ZERO, Instant::now()));
+        let horizon = progress()?.newest;
+        let mut flushed = Lsn::ZERO;
+        let mut flushed_at = Instant::now();
         loop {
             match progress()?.durable {
                 durable if durable >= horizon => return Ok(horizon.max(self.store.horizon())),
-                durable if durable > last.0 => last = (durable, Instant::now()),
-                _ if last.1.elapsed() > STALL_MAX => {
+                durable if durable > flushed => {
+                    flushed = durable;
+                    flushed_at = Instant::now();
+                }
+                _ if flushed_at.elapsed() > STALL_MAX => {
                     return Err(self.error("timed out waiting for a WAL flush"));
                 }
                 _ => thread::sleep(Duration::from_millis(1)),
@@ -99,31 +108,13 @@ impl Worker {
         }
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
-        self.stop.load(Relaxed)
-    }
-
     pub(super) fn check_stop(&self) -> Result<(), FileError> {
-        if self.is_stopped() { Err(self.error("the role is ending")) } else { Ok(()) }
+        if self.stop.is_stopped() { Err(self.error("the role is ending")) } else { Ok(()) }
     }
 
     /// False if the worker was stopped.
     pub(super) fn sleep(&self, duration: Duration) -> bool {
-        let until = Instant::now() + duration;
-        while !self.is_stopped() && Instant::now() < until {
-            thread::park_timeout(until.saturating_duration_since(Instant::now()));
-        }
-        !self.is_stopped()
-    }
-
-    /// Records a result for the status, logs the first of consecutive errors, and returns whether there was none.
-    pub(super) fn report(&self, result: Result<(), FileError>, slot: &Mutex<Option<String>>) -> bool {
-        let error = result.err().filter(|_| !self.is_stopped());
-        let previous = std::mem::replace(&mut *slot.lock(), error.as_ref().map(ToString::to_string));
-        if let (None, Some(error)) = (previous, &error) {
-            warn!(%error, "cannot write a history file; retrying");
-        }
-        error.is_none()
+        sleep_until(Instant::now() + duration, &|| self.stop.is_stopped())
     }
 
     fn error(&self, why: &str) -> FileError {
@@ -133,34 +124,19 @@ impl Worker {
 
 /// The threads of a [`Worker`]. Dropping this stops them, even within a file.
 pub struct Maintenance {
-    worker: Arc<Worker>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl Maintenance {
-    fn start(&mut self, name: &str, run: fn(&Worker)) -> Result<thread::Thread, FileError> {
-        let (worker, builder) =
-            (self.worker.clone(), thread::Builder::new().name(name.into()).stack_size(STACK_BYTES));
-        let handle = builder
-            .spawn(move || run(&worker))
-            .map_err(FileError::of("start a thread for", &self.worker.store.dir))?;
-        let thread = handle.thread().clone();
-        self.threads.push(handle);
-        Ok(thread)
-    }
+    store: Arc<LayerStore>,
+    _threads: Workers,
 }
 
 impl Drop for Maintenance {
     fn drop(&mut self) {
-        *self.worker.store.pressure.thread.lock() = None;
-        self.worker.stop.store(true, Relaxed);
-        for thread in self.threads.drain(..) {
-            thread.thread().unpark();
-            if thread.join().is_err() {
-                error!("a history thread panicked");
-            }
-        }
+        *self.store.pressure.thread.lock() = None;
     }
+}
+
+/// Logs the failure of an eviction or a compaction.
+pub(super) fn log_failure(error: &FileError) {
+    tracing::warn!(%error, "cannot write a history file; retrying");
 }
 
 /// Has the calling thread yield the CPU to sessions. It is not for work that a client waits for.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{Layer, LayerStore};
 use crate::error::FileError;
-use crate::scrub::{Pace, drop_cached};
+use crate::pace::{Pace, drop_cached};
 
 impl Layer {
     /// Whether this process has written it, or verified all of it, within `period`.

@@ -11,9 +11,9 @@ use tracing::warn;
 
 use super::{Mark, RecentLog, Sources};
 use crate::cursor::Cursor;
+use crate::error::{FileError, Flaw};
 use crate::record::{AnyRecord, HEADER_BYTES, Header, Record, WORD_BYTES, body_words};
 use crate::ring::RingMemory;
-use crate::{FileError, Flaw};
 
 /// The bytes that are read from the disk at a time.
 const CHUNK_BYTES: u64 = 128 << 10;

@@ -10,14 +10,14 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use headwater_protocol::{LastRecord, Lsn};
 use tracing::error;
 
-use super::{Pace, drop_cached};
 use crate::checkpoint;
 use crate::data_dir::DataDir;
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
+use crate::identity::LogIdentity;
+use crate::pace::{Pace, drop_cached};
 use crate::reader::LogReader;
 use crate::record::WORD_BYTES;
-use crate::recovered::LogIdentity;
 use crate::segment::{self, BLOCK_BYTES, Layout, SegmentHeader};
 
 const READ_BYTES: u64 = 256 << 10;
@@ -179,7 +179,9 @@ impl Log {
     /// Verifies the records after `last`, up to the first failure or a stop. An error says nothing about the log.
     fn verify(&self, mut last: LastRecord, pace: &mut Pace<'_>) -> Result<Option<Failure>, FileError> {
         let Log { identity: LogIdentity { history, .. }, layout, end } = self;
-        let (mut reader, mut words, mut segment) = (LogReader::new(history.clone(), last), Vec::new(), None);
+        let mut reader = LogReader::new(history.clone(), last);
+        let mut words = Vec::new();
+        let mut segment = None;
         loop {
             match reader.next_record() {
                 Err(flaw) => return Ok(Some(Failure { after: last, why: flaw.to_string() })),
@@ -189,7 +191,8 @@ impl Log {
                 }
                 Ok(None) => {}
             }
-            let (at, epoch_end) = (reader.needs(), history.end_of_epoch_at(history.next_start(last.lsn)));
+            let at = reader.needs();
+            let epoch_end = history.end_of_epoch_at(history.next_start(last.lsn));
             let segment_end = layout.first(at).advance(layout.segment_bytes);
             let bytes = segment_end.min(epoch_end.unwrap_or(*end)).min(*end).since(at).min(READ_BYTES);
             if bytes < WORD_BYTES as u64 || !pace.consume(bytes) {

@@ -13,6 +13,7 @@ mod compat;
 mod corruption;
 mod doubt;
 mod health;
+mod imports;
 mod in_place;
 mod ranges;
 mod read_ahead;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use headwater_wal::layers::LayerName;
 
-use super::PAUSE_MIN;
-
 /// A round retries this many unreadable layers, because a lifecycle rule can affect thousands.
 const RETRIES_PER_ROUND: usize = 4;
+/// The first pause before a round.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause before a round doubles up to this many of the longest pauses between passes.
 const PAUSES_PER_ROUND: u32 = 2;
 /// A corrupt layer takes a whole download to retry, so it waits for this many. It may then have been uploaded again.

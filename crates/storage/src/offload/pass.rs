@@ -90,7 +90,8 @@ impl Passes {
         log: &LogPrefix,
         end: Lsn,
     ) -> Outcome {
-        let (history, began) = (&log.lineage.history, Instant::now());
+        let history = &log.lineage.history;
+        let began = Instant::now();
         // A2: a prune of any other archive disregards this node. An earlier one of this cluster may be deleted.
         // Until this node has a record of the last epoch, its promotion would discard that epoch and its uploads.
         if !catalog.is_current(history) || history.current().is_none_or(|epoch| log.end <= epoch.start) {
@@ -158,7 +159,8 @@ impl Passes {
     /// Once offloading is off, brings the offloaded layers back, provided that all of them fit (A5). While it is on, the
     /// RW brings back those of a discarded epoch, to upload them again (A2).
     fn recall(&mut self, catalog: &Catalog, log: &LogPrefix) -> Outcome {
-        let (staging, began) = (Staging::at(self.store.dir().with_extension("recall")), Instant::now());
+        let staging = Staging::at(self.store.dir().with_extension("recall"));
+        let began = Instant::now();
         staging.discard()?;
         let is_off = self.store.offload_above().is_none();
         let store = self.store.clone();

@@ -65,19 +65,17 @@ impl Attacher {
         drop(stream);
         // A broken connection says nothing about the file.
         if sent.as_ref().err().is_none_or(FileError::is_data_loss) {
-            self.replace_if_corrupt(*lsn, path)?;
+            self.quarantine_if_corrupt(path)?;
         }
         Ok(sent.map(drop).map_err(|error| error.source)?)
     }
 
     /// The RO would discard a corrupt checkpoint and fetch it forever. Verifying after the transfer does not delay it.
-    fn replace_if_corrupt(&self, lsn: Lsn, path: &Path) -> io::Result<()> {
+    fn quarantine_if_corrupt(&self, path: &Path) -> io::Result<()> {
         match checkpoint::verify(path) {
             Err(OpenError::Io(error)) if !error.is_data_loss() || !path.exists() => {}
-            Err(error) => {
-                checkpoint::quarantine(path, &error).map_err(io::Error::other)?;
-                self.wal.dir().request_checkpoint(lsn);
-            }
+            // The checkpointer replaces it (U3).
+            Err(error) => checkpoint::quarantine(path, &error).map_err(io::Error::other)?,
             Ok(_) => {}
         }
         Ok(())

@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, fadvise};
+
+use crate::upkeep::sleep_until;
 
 /// The average read rate, and the most that is read without a pause.
 const BYTES_PER_SECOND: u64 = 4 << 20;
@@ -13,13 +14,13 @@ const BYTES_PER_SECOND: u64 = 4 << 20;
 const READ_BYTES_MIN: u64 = 16 << 10;
 
 pub(crate) struct Pace<'a> {
-    is_stopped: &'a dyn Fn() -> bool,
+    pub(crate) is_stopped: &'a dyn Fn() -> bool,
     /// When the current second began, and the bytes read in it.
     window: (Instant, u64),
 }
 
 impl<'a> Pace<'a> {
-    pub(super) fn new(is_stopped: &'a dyn Fn() -> bool) -> Pace<'a> {
+    pub(crate) fn new(is_stopped: &'a dyn Fn() -> bool) -> Pace<'a> {
         Pace { is_stopped, window: (Instant::now(), 0) }
     }
 
@@ -41,11 +42,8 @@ impl<'a> Pace<'a> {
     }
 
     /// False if the scrub was stopped.
-    pub(super) fn sleep_until(&self, until: Instant) -> bool {
-        while !self.is_stopped() && Instant::now() < until {
-            thread::park_timeout(until.saturating_duration_since(Instant::now()));
-        }
-        !self.is_stopped()
+    pub(crate) fn sleep_until(&self, until: Instant) -> bool {
+        sleep_until(until, self.is_stopped)
     }
 }
 

@@ -4,16 +4,18 @@ use std::path::PathBuf;
 
 use headwater_protocol::Lsn;
 
-use crate::data_dir::{DAMAGED, quarantines};
+use super::DataDir;
+use super::reuse::quarantines;
+use crate::checkpoint::{self, DAMAGED};
+use crate::error::OpenError;
 use crate::segment::{Layout, files_with};
-use crate::{DataDir, OpenError, checkpoint};
 
 /// The most copies that a status names.
 const COPIES_MAX: usize = 20;
 
 /// What the checkpointer last found.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Erasure {
+pub(super) struct Erasure {
     /// The last erasure record that no segment or checkpoint precedes.
     completed: Lsn,
     /// While some do: the first segment boundary at or after that record.
@@ -24,13 +26,13 @@ pub(crate) struct Erasure {
 impl DataDir {
     /// The log that an erasure is waiting to have deleted ends here.
     pub fn erasure_boundary(&self) -> Option<Lsn> {
-        self.space.erasure.lock().boundary
+        self.erasure.lock().boundary
     }
 
     /// Whether the log and the checkpoints start after the erasure record at `lsn`, and the other files that may have
     /// erased entries. It does not touch the disk.
     pub fn erasure_progress(&self, lsn: Lsn) -> (bool, Vec<PathBuf>) {
-        let erasure = self.space.erasure.lock();
+        let erasure = self.erasure.lock();
         (erasure.completed == lsn, erasure.copies.clone())
     }
 
@@ -43,7 +45,7 @@ impl DataDir {
             if has_log || checkpoint::list(self.path())?.iter().any(|(from, _)| *from < lsn) {
                 found.boundary = Some(layout.boundary(lsn));
             } else {
-                if self.space.erasure.lock().completed != lsn {
+                if self.erasure.lock().completed != lsn {
                     // A power failure must not bring the deleted files back.
                     layout.sync_dir()?;
                 }
@@ -54,7 +56,7 @@ impl DataDir {
                     .concat();
             found.copies.truncate(COPIES_MAX);
         }
-        *self.space.erasure.lock() = found;
+        *self.erasure.lock() = found;
         Ok(())
     }
 }

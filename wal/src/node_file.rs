@@ -9,40 +9,24 @@ use std::{fs, io};
 use headwater_protocol::formats::{FIRST, NEWEST};
 use uuid::Uuid;
 
-use super::files_of_log;
-use super::small_files::{NODE, SmallFiles};
-use super::state::Texts;
 use crate::error::{FileError, OpenError};
 
+pub(crate) const NODE: &str = "node";
 const FORMAT_PREFIX: &str = "\nlog format ";
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct NodeFile {
-    pub(super) id: Uuid,
+pub(crate) struct NodeFile {
+    pub(crate) id: Uuid,
     /// No record in the directory's segments has a later format.
-    pub(super) format: u32,
+    pub(crate) format: u32,
 }
 
 impl NodeFile {
-    pub(super) fn new(id: Uuid) -> NodeFile {
+    pub(crate) fn new(id: Uuid) -> NodeFile {
         NodeFile { id, format: FIRST }
     }
 
-    /// Creates the file only in a directory without a log: under a new id, a node would not know that it was the RW.
-    pub(super) fn read_or_create(dir: &Path, files: &SmallFiles) -> Result<NodeFile, OpenError> {
-        if let Some(node) = files.node()? {
-            return Ok(node);
-        }
-        let file = dir.join(NODE);
-        if !files_of_log(dir)?.is_empty() {
-            return Err(OpenError::SmallFile { file, what: "it is missing, but the directory has a log" });
-        }
-        let node = NodeFile::new(Uuid::new_v4());
-        files.write(NODE, node.encode())?;
-        Ok(node)
-    }
-
-    pub(super) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
         let file = dir.join(NODE);
         match fs::read(&file) {
             Ok(bytes) => NodeFile::check(file, &String::from_utf8_lossy(&bytes)).map(Some),
@@ -51,12 +35,7 @@ impl NodeFile {
         }
     }
 
-    /// Like [`NodeFile::read`], for the small files that were read from `dir`.
-    pub(super) fn of(dir: &Path, texts: &Texts) -> Result<Option<NodeFile>, OpenError> {
-        texts.get(NODE).map(|text| NodeFile::check(dir.join(NODE), text)).transpose()
-    }
-
-    fn check(file: PathBuf, text: &str) -> Result<NodeFile, OpenError> {
+    pub(crate) fn check(file: PathBuf, text: &str) -> Result<NodeFile, OpenError> {
         match NodeFile::parse(text) {
             Some(node) if node.format <= NEWEST => Ok(node),
             Some(node) => Err(OpenError::Version { file, found: node.format, known: NEWEST }),
@@ -64,7 +43,7 @@ impl NodeFile {
         }
     }
 
-    pub(super) fn parse(text: &str) -> Option<NodeFile> {
+    pub(crate) fn parse(text: &str) -> Option<NodeFile> {
         let text = text.trim_ascii();
         match text.split_once(FORMAT_PREFIX) {
             Some((id, format)) => Some(NodeFile { id: id.parse().ok()?, format: format.parse().ok()? }),
@@ -72,12 +51,17 @@ impl NodeFile {
         }
     }
 
-    pub(super) fn encode(self) -> String {
+    pub(crate) fn encode(self) -> String {
         match self {
             NodeFile { id, format: FIRST } => format!("{id}\n"),
             NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n"),
         }
     }
+}
+
+/// The node id in a data directory, if it has one.
+pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
+    Ok(NodeFile::read(dir)?.map(|node| node.id))
 }
 
 #[cfg(test)]
