@@ -44,7 +44,7 @@ fn pair(transport: Transport, left: Vec<Export>, right: Vec<Export>) -> (Arc<dyn
             let left = tcp::link(left_out, left_agent, left, PATIENCE).expect("a link");
             (left, right.join().expect("no panic"))
         }
-        Transport::Verbs => unreachable!("verbs needs devices; scripts/measure-rdma measures it"),
+        Transport::Verbs => unreachable!("verbs needs devices; scripts/bench rdma measures it"),
     }
 }
 

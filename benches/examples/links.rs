@@ -1,5 +1,5 @@
 //! Measures a link alone, as perftest's `ib_write_lat`, `ib_read_lat` and `ib_write_bw` measure a NIC. Both ends run in
-//! one process, each on its own address. Prints one JSON object. `scripts/measure-rdma` compares it with perftest.
+//! one process, each on its own address. Prints one JSON object. `scripts/bench rdma` compares it with perftest.
 //!
 //! ```sh
 //! cargo run --release -p benches --features verbs --example links -- verbs 10.9.0.1 10.9.0.2

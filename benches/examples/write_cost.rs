@@ -1,4 +1,4 @@
-//! What request ids and a shared shard add to the CPU time of an append. `scripts/write-cost` runs it.
+//! What request ids and a shared shard add to the CPU time of an append. `scripts/bench write-cost` runs it.
 //!
 //! Each sample starts an RW and one RO on tcp. Without ids, they have log format 3. Each writer has its own connection,
 //! or all share one, and appends 200-byte entries. The time is that of both nodes and of the clients.

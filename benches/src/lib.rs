@@ -15,7 +15,7 @@
 //!
 //! # Cluster benchmarks
 //!
-//! `runner` has all suites. `benches/README.md` lists their scripts.
+//! `scripts/bench` lists and runs the suites, most of which are in the program `runner`.
 //! `headwater bench` measures a cluster that is already running.
 //!
 //! Measure release builds. With each result, report the machine and its cores, the disk and its flush latency

@@ -1,4 +1,4 @@
-//! Disables shipping during the flush to measure its effect; see `scripts/ablations`. Only `rw-node-ablations`
+//! Disables shipping during the flush to measure its effect; see `scripts/bench ablations`. Only `rw-node-ablations`
 //! can do that. In other programs, the compiler removes the code.
 
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
 //! Compares Headwater's one-sided timestamp fetch with a two-sided SEND/RECV request, while the responder's CPU is
 //! idle and while it is saturated. Prints a Markdown table. First checks device discovery against the `ibverbs` crate.
 //!
-//! Both ends run in one process, each on its own address and CPU. `scripts/measure-rdma` builds and runs it.
+//! Both ends run in one process, each on its own address and CPU. `scripts/bench rdma` builds and runs it.
 //!
 //! The baseline gets every advantage: its requester busy-polls, and its responder is a dedicated thread that only
 //! loads one word. The one-sided fetch is the one that an RO uses, which sleeps after a short poll.

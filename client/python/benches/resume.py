@@ -1,4 +1,4 @@
-"""The Python client of `scripts/measure-recovery --only clients`: prints a line after each write and read."""
+"""The Python client of `scripts/bench recovery --only clients`: prints a line after each write and read."""
 
 import sys
 import time

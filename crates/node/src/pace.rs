@@ -137,7 +137,7 @@ impl<F> Sliced<F> {
 impl<F: Future> Future for Sliced<F> {
     type Output = F::Output;
 
-    // `scripts/instructions` counts a request by this function's name.
+    // `scripts/bench instructions` counts a request by this function's name.
     #[inline(never)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         if let Some(turn) = &mut self.turn {

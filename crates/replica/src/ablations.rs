@@ -1,4 +1,4 @@
-//! Disables parts of the strong read path to measure their effect; see `scripts/ablations`. Only
+//! Disables parts of the strong read path to measure their effect; see `scripts/bench ablations`. Only
 //! `ro-node-ablations` includes this. In other programs [`BUILT`] is false, and the compiler removes the
 //! code.
 

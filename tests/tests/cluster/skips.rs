@@ -1,4 +1,4 @@
-//! `scripts/check-skips` finds what `report_skipped` prints.
+//! `scripts/internal/check-skips` finds what `report_skipped` prints.
 
 use std::process::Command;
 use std::{env, fs};
@@ -15,7 +15,8 @@ fn skips_are_listed_and_unexpected_ones_fail_in_ci() {
     let check = |output: &[u8], ci, expected| {
         let log = tempfile::NamedTempFile::new().unwrap();
         fs::write(&log, output).unwrap();
-        let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/check-skips"));
+        let mut script =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/internal/check-skips"));
         let result = script.arg(log.path()).env("CI", ci).env("EXPECTED_SKIPS", expected).output().unwrap();
         (result.status.success(), String::from_utf8(result.stdout).unwrap())
     };

@@ -38,7 +38,8 @@ impl Drop for Node {
 
 /// The instructions per request.
 pub(crate) fn count() -> u64 {
-    let programs = env::var_os("TEST_PROGRAMS").expect("TEST_PROGRAMS is not set; run scripts/instructions");
+    let programs =
+        env::var_os("TEST_PROGRAMS").expect("TEST_PROGRAMS is not set; run scripts/bench instructions");
     let dir = tempfile::tempdir().expect("cannot create a temporary directory");
     let (ready_file, log_file) = (dir.path().join("ready"), dir.path().join("log"));
     let log = || fs::read_to_string(&log_file).expect("cannot read the node's log");

@@ -7,8 +7,8 @@
 //! baselines.
 //!
 //! ```sh
-//! scripts/instructions            # compares with the baseline
-//! scripts/instructions --renew    # rewrites the baseline
+//! scripts/bench instructions            # compares with the baseline
+//! scripts/bench instructions --renew    # rewrites the baseline
 //! ```
 
 mod lone_head;
@@ -265,7 +265,7 @@ fn main() -> ExitCode {
         fs::write(&path, text).expect("cannot write benches/README.md");
     } else if dearer {
         eprintln!(
-            "An operation costs over {:.0} % more instructions than its baseline in benches/README.md. If that is intended, run scripts/instructions --renew",
+            "An operation costs over {:.0} % more instructions than its baseline in benches/README.md. If that is intended, run scripts/bench instructions --renew",
             TOLERANCE * 100.0
         );
         if compiler() == known_compiler {

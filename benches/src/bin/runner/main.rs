@@ -1,4 +1,4 @@
-//! Runs the cluster benchmarks. Each suite has a script, whose header describes its method.
+//! Runs the cluster benchmarks. `scripts/bench --help SUITE` describes each suite's method.
 //!
 //! A suite lists cases, tables and targets. The [`engine`] measures the cases in alternating rounds, and stores one
 //! sample per case and round. Tables, targets and plots are computed from those [`results`] alone.
@@ -33,6 +33,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + 
 
 /// Runs a suite of cluster benchmarks. TEST_PROGRAMS=DIR selects prebuilt nodes.
 #[derive(Parser)]
+#[command(bin_name = "scripts/bench")]
 enum Suite {
     ReadLatency(read_latency::Args),
     ReadLimits(read_limits::Args),
@@ -41,10 +42,10 @@ enum Suite {
     Peers(peers::Args),
     Growth(growth::Args),
     Ablations(ablations::Args),
-    MeasureRecovery(recovery::Args),
+    Recovery(recovery::Args),
     HeavyRequests(heavy_requests::Args),
     History(history::Args),
-    Measure(measure::Args),
+    Modes(modes::Args),
 }
 
 fn main() -> ExitCode {
@@ -56,10 +57,10 @@ fn main() -> ExitCode {
         Suite::Peers(args) => peers::main(args),
         Suite::Growth(args) => growth::main(args),
         Suite::Ablations(args) => ablations::main(args),
-        Suite::MeasureRecovery(args) => recovery::main(args),
+        Suite::Recovery(args) => recovery::main(args),
         Suite::HeavyRequests(args) => heavy_requests::main(args),
         Suite::History(args) => history::main(args),
-        Suite::Measure(args) => measure::main(args),
+        Suite::Modes(args) => modes::main(args),
     };
     let Err(error) = done else { return ExitCode::SUCCESS };
     eprintln!("{}: {error}", std::env::args().nth(1).unwrap_or_default());

@@ -33,7 +33,7 @@ pub(crate) fn delegate(run: &mut Run, args: &[&str], decode: raw::Decode) -> Res
 }
 
 pub(crate) fn ib_read_lat() -> Result<Value> {
-    let output = Command::new(Path::new(ROOT).join("scripts/soft-roce.d/perftest"))
+    let output = Command::new(Path::new(ROOT).join("scripts/internal/soft-roce/perftest"))
         .args(["ib_read_lat", "-s", "8", "-n", "1000"])
         .stderr(Stdio::inherit())
         .output()

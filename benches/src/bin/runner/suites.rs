@@ -4,7 +4,7 @@ pub(crate) mod ablations;
 pub(crate) mod growth;
 pub(crate) mod heavy_requests;
 pub(crate) mod history;
-pub(crate) mod measure;
+pub(crate) mod modes;
 pub(crate) mod peers;
 pub(crate) mod read_latency;
 pub(crate) mod read_limits;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 
 /// Reports that the calling test checks nothing here. Unlike `eprintln!`, this also shows for a test that passes.
-/// `scripts/check-skips` reads the line.
+/// `scripts/internal/check-skips` reads the line.
 pub fn report_skipped(why: impl Display) {
     let thread = std::thread::current();
     // One write, so that other tests' output cannot split the line.

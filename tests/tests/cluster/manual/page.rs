@@ -26,7 +26,7 @@ const NOT_RUN: &[(&[&str], &str)] = &[
     (&["scripts/install-deps", "apt install", "systemctl"], "changes the host"),
     (&["python3 client/"], "runs in client/python/tests/test_manual.py"),
     (&["docker", "scripts/soft-roce"], "needs a container runtime or a virtual machine"),
-    (&["scripts/measure", "scripts/peers", "scripts/ablations", "scripts/growth"], "is a benchmark"),
+    (&["scripts/bench"], "is a benchmark"),
 ];
 
 /// The commands of a page that must run.

@@ -20,7 +20,7 @@ use crate::{Result, raw};
 
 /// Measures the benefit of each optimization of strong reads and of log shipping, by disabling it.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/ablations describes the variants and the columns.")]
+#[command(after_help = "`scripts/bench --help ablations` describes the variants and the columns.")]
 pub(crate) struct Args {
     /// Run three rounds of under a second per contender; takes about five minutes
     #[arg(long)]

@@ -25,7 +25,7 @@ use replicas::{FETCHES, LONE_WRITES, MANY, MANY_WRITERS};
 
 /// Measures overload, log shipping, batches, scaling and network traffic on local clusters, and prints Markdown tables.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/growth describes each part.")]
+#[command(after_help = "`scripts/bench --help growth` describes each part.")]
 pub(crate) struct Args {
     /// Use fewer points and shorter runs; takes at most six minutes
     #[arg(long)]

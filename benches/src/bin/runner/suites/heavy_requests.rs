@@ -18,7 +18,7 @@ use crate::{Result, process, raw};
 
 /// Measures how long heavy requests delay another client's head reads, and prints a Markdown table.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/heavy-requests describes the method.")]
+#[command(after_help = "`scripts/bench --help heavy-requests` describes the method.")]
 pub(crate) struct Args {
     /// Directory with the rw-node and ro-node to measure [default: this program's directory]
     #[arg(long, value_name = "DIR")]

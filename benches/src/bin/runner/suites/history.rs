@@ -29,7 +29,7 @@ use crate::{Result, machine, raw};
 
 /// Measures reads, writes, restarts and storage with a history that exceeds memory
 #[derive(clap::Args, Clone)]
-#[command(after_help = "The header of scripts/history describes the method.")]
+#[command(after_help = "`scripts/bench --help history` describes the method.")]
 pub(crate) struct Args {
     /// Total size of the entries
     #[arg(long, default_value = "10240")]

@@ -26,7 +26,7 @@ use crate::{Result, machine, raw};
 
 /// Compares Headwater with PostgreSQL, etcd and Redis on this machine, and reports which targets are met.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/peers describes the workloads.")]
+#[command(after_help = "`scripts/bench --help peers` describes the workloads.")]
 pub(crate) struct Args {
     /// Run three rounds of two seconds, with fewer systems; takes about five minutes
     #[arg(long)]
@@ -44,7 +44,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", value_parser = programs_dir)]
     programs: Option<PathBuf>,
     /// Directory with the rw-node and ro-node of another build, to compare `builds`, `mix` and read latency with.
-    /// `scripts/peers --baseline 0.1.0` or `0.1.1` builds that release
+    /// `scripts/bench peers --baseline 0.1.0` or `0.1.1` builds that release
     #[arg(long, value_name = "DIR", value_parser = programs_dir)]
     baseline: Option<PathBuf>,
     /// Directory for the data of ROs, standbys and etcd followers, ideally on another disk [default: TMPDIR]

@@ -17,7 +17,7 @@ use crate::{Result, process, raw, report, soft_roce};
 
 /// Compares strong reads at the highest rates with eventual reads and Redis, and reports which targets are met.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/read-limits describes the scenarios.")]
+#[command(after_help = "`scripts/bench --help read-limits` describes the scenarios.")]
 pub(crate) struct Args {
     /// Run fewer and shorter rounds; without --only, leave out the scenarios `cost` and `verbs`
     #[arg(long)]

@@ -25,7 +25,7 @@ use crate::{Result, raw};
 
 /// Compares strong and eventual reads under heavy writes, and plots read latency against the write rate.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/read-under-writes describes the scenarios.")]
+#[command(after_help = "`scripts/bench --help read-under-writes` describes the scenarios.")]
 pub(crate) struct Args {
     /// Run only the scenarios whose name contains WORD
     #[arg(long, value_name = "WORD", default_value = "")]

@@ -213,7 +213,7 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, seconds, raw, 
             Some(Part::CpuLoad) => overload::measure(run, network(), *seconds).await,
             Some(Part::Fabric) if *guest => fabric::measure(run, rounds.get()).await,
             Some(Part::Fabric) => {
-                let command = ["measure-recovery", &rounds.to_string(), "--only", "fabric", "--guest"];
+                let command = ["recovery", &rounds.to_string(), "--only", "fabric", "--guest"];
                 soft_roce::delegate(run, &command, raw::from_plain)
             }
             Some(Part::Restart) => Ok(()),

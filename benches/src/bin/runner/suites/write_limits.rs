@@ -21,7 +21,7 @@ use crate::{Result, raw};
 
 /// Compares durable appends on one node with Valkey's, and reports which targets are met.
 #[derive(clap::Args)]
-#[command(after_help = "The header of scripts/write-limits describes the scenarios.")]
+#[command(after_help = "`scripts/bench --help write-limits` describes the scenarios.")]
 pub(crate) struct Args {
     /// Also measure the nodes in DIR
     #[arg(long, value_name = "DIR", value_parser = programs_dir)]

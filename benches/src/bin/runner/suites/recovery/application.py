@@ -1,4 +1,4 @@
-"""The Python client of `scripts/measure-recovery`. After each write and read, it prints an empty line or the error."""
+"""The Python client of `scripts/bench recovery`. After each write and read, it prints an empty line or the error."""
 
 import sys
 import time

@@ -49,9 +49,9 @@ finish() {
 }
 
 # run_tests LOG OPTION...: runs tests of that build.
-run_tests() { TEST_PROGRAMS=$target/debug scripts/run-tests "$@" <"$target/test-binaries.json"; }
+run_tests() { TEST_PROGRAMS=$target/debug scripts/internal/run-tests "$@" <"$target/test-binaries.json"; }
 
-# Builds the tests and the programs that they start, and lists the test binaries for scripts/run-tests.
+# Builds the tests and the programs that they start, and lists the test binaries for scripts/internal/run-tests.
 build() {
     cargo_test --no-run --message-format=json-render-diagnostics >"$target/test-binaries.json"
     cargo_test --quiet --test cluster programs::
