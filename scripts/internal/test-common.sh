@@ -3,8 +3,9 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 mkdir -p "$target"
-# Where scripts/install-deps puts Node.js if the system's is too old, and unpacks programs for a user without root.
-PATH=$target/nodejs/bin:$PATH:$target/tools/bin
+# Where scripts/install-deps puts Node.js and cargo-deny if the system's are missing or too old, and unpacks programs for
+# a user without root.
+PATH=$target/nodejs/bin:$target/cargo-deny/bin:$PATH:$target/tools/bin
 features=(--features verbs)
 # Test this tree, whatever the caller selected.
 unset TEST_PROGRAMS
