@@ -3,8 +3,9 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 mkdir -p "$target"
-# Where scripts/install-deps puts Node.js if the system's is too old, and unpacks programs for a user without root.
-PATH=$target/nodejs/bin:$PATH:$target/tools/bin
+# Where scripts/install-deps puts Node.js and cargo-deny if the system's are missing or too old, and unpacks programs for
+# a user without root.
+PATH=$target/nodejs/bin:$target/cargo-deny/bin:$PATH:$target/tools/bin
 features=(--features verbs)
 # Test this tree, whatever the caller selected.
 unset TEST_PROGRAMS
@@ -49,9 +50,9 @@ finish() {
 }
 
 # run_tests LOG OPTION...: runs tests of that build.
-run_tests() { TEST_PROGRAMS=$target/debug scripts/run-tests "$@" <"$target/test-binaries.json"; }
+run_tests() { TEST_PROGRAMS=$target/debug scripts/internal/run-tests "$@" <"$target/test-binaries.json"; }
 
-# Builds the tests and the programs that they start, and lists the test binaries for scripts/run-tests.
+# Builds the tests and the programs that they start, and lists the test binaries for scripts/internal/run-tests.
 build() {
     cargo_test --no-run --message-format=json-render-diagnostics >"$target/test-binaries.json"
     cargo_test --quiet --test cluster programs::
