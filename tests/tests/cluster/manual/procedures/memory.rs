@@ -65,7 +65,8 @@ async fn rw_report(site: &mut Site) -> NodeReport {
 async fn heads_fill_the_quota_in_format_3(site: &mut Site) {
     let count = fill_with_shards(site, "heads/").await;
     assert_eq!(rw_report(site).await.log_format, Some(3));
-    site.run(runbook().code("headwater upgrade-format")).await;
+    let upgrade_notes = Section::new("../reference/compatibility.md", "Log format 4");
+    site.run(upgrade_notes.code("headwater upgrade-format")).await;
     site.assert_healthy().await;
     assert_shards(site, "heads/", count).await;
 }
