@@ -184,10 +184,10 @@ def test_a_view_stays_with_its_process_and_works_under_gevent(script, tmp_path):
     assert output == "0 3\n0 6\n"
 
 
-@pytest.mark.parametrize("page", ["python.md", "views.md"])
+@pytest.mark.parametrize("page", ["docs/guides/python.md", "docs/guides/views.md", "client/python/README.md"])
 def test_the_guide_runs(own_cluster, page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    guide = (Path(__file__).parents[3] / "docs/guides" / page).read_text()
+    guide = (Path(__file__).parents[3] / page).read_text()
     source = "".join(re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE))
     expected = re.findall(r"print\(.*\)  # (.*)", source)
     assert expected
