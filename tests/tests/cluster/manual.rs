@@ -1,6 +1,7 @@
 //! The manual agrees with the tree and with the programs.
 
 mod builds;
+mod client_readme;
 mod commands;
 mod deploy;
 mod dev;
@@ -8,6 +9,7 @@ mod examples;
 mod failover;
 mod links;
 mod log_lines;
+mod new_cluster;
 mod page;
 mod procedures;
 mod reference;
@@ -41,9 +43,14 @@ fn topics() -> impl Iterator<Item = PathBuf> {
     directories.filter(|path| path.is_dir()).flat_map(pages)
 }
 
-/// The README and all pages under `docs`.
+/// The pages for users that are not under `docs`.
+fn front_pages() -> [PathBuf; 4] {
+    ["README.md", "SECURITY.md", "client/README.md", "client/python/README.md"].map(|page| root().join(page))
+}
+
+/// The front pages and all pages under `docs`.
 fn manual() -> impl Iterator<Item = PathBuf> {
-    topics().chain(pages("docs")).chain([root().join("README.md")])
+    topics().chain(pages("docs")).chain(front_pages())
 }
 
 /// Reads a file, relative to the repository.

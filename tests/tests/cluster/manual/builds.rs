@@ -14,6 +14,7 @@ fn every_installation_has_verbs() {
         ("docs/operations/deploy.md", "cargo install"),
         ("docs/guides/python.md", "pip install ./"),
         ("docs/guides/python.md", "pip wheel ./"),
+        ("client/python/README.md", "pip install ./"),
         ("scripts/package", "cargo build"),
         ("deploy/container/Containerfile", "cargo build"),
     ] {

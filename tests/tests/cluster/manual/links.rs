@@ -45,7 +45,8 @@ fn resolves(page: &Path, link: &str) -> bool {
 #[test]
 fn every_link_resolves() {
     let mut broken = Vec::new();
-    for page in pages(".").chain(pages("docs")).chain(topics()).chain(pages("benches")) {
+    let directories = [".", "docs", "benches", "client", "client/python"];
+    for page in directories.into_iter().flat_map(pages).chain(topics()) {
         let links = links(&read(&page)).into_iter().filter(|link| !resolves(&page, link));
         broken.extend(links.map(|link| format!("{}: {link}", page.display())));
     }
