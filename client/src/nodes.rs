@@ -83,7 +83,8 @@ impl Topology {
         if address(&self.rw) != address(&rw) {
             info!(before = address(&self.rw), now = address(&rw), "RW changed");
         }
-        (self.rw, self.rw_epoch) = (rw, epoch);
+        self.rw = rw;
+        self.rw_epoch = epoch;
     }
 
     /// Makes `rw` the RW, whatever the last survey found it to be.
@@ -290,7 +291,8 @@ impl Nodes {
         let mut nodes = self.seeds.clone();
         nodes.extend(self.topology.lock().nodes.iter().filter(|node| !self.is_seed(node)).cloned());
         let mut unasked = Vec::from_iter(nodes.iter().map(|node| node.address.clone()));
-        let (mut reports, mut pending) = (Reports::new(), FuturesUnordered::new());
+        let mut reports = Reports::new();
+        let mut pending = FuturesUnordered::new();
         let discovered = loop {
             let mut discovered = new_addresses(&reports);
             discovered.retain(|address| nodes.iter().all(|node| node.address != *address));
@@ -408,7 +410,8 @@ impl Nodes {
             // A later survey has finished first.
             return Some(nodes);
         }
-        (topology.nodes, topology.surveyed_at) = (nodes.clone(), began);
+        topology.nodes = nodes.clone();
+        topology.surveyed_at = began;
         topology.ros.update(
             ros.into_iter().map(|(node, status)| (node.clone(), &status.address[..])).collect(),
             skipped,

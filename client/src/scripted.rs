@@ -167,10 +167,13 @@ impl Node {
         let ignores_status = Arc::new(AtomicBool::new(false));
         let (log, reply, ignoring) = (seen.clone(), Arc::new(reply), ignores_status.clone());
         let status = Arc::new(Mutex::new(status));
-        let (accepted, closed) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
+        let accepted = Arc::<AtomicUsize>::default();
+        let closed = Arc::<AtomicUsize>::default();
         let shared = (status.clone(), accepted.clone(), closed.clone());
         let listener = Listener::with_handshake(move |mut peer| {
-            let (log, reply, ignoring) = (log.clone(), reply.clone(), ignoring.clone());
+            let log = log.clone();
+            let reply = reply.clone();
+            let ignoring = ignoring.clone();
             let (status, accepted, closed) = shared.clone();
             async move {
                 accepted.fetch_add(1, Ordering::Relaxed);

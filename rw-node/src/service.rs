@@ -198,7 +198,8 @@ impl Rw {
         let mut report = self.report();
         report.archive = self.archive.as_ref().map(|archiver| archiver.status());
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
-        let (history, visible) = (self.wal.history(), self.committer.visible().get());
+        let history = self.wal.history();
+        let visible = self.committer.visible().get();
         report.embedded = Some(self.committer.replicas.embedded.status(history, visible, holders));
         report.set_offsets(history);
         report.tolerance = Some(self.tolerance());

@@ -58,7 +58,8 @@ impl Plan {
         let needed = |addresses: &[String]| {
             Vec::from_iter(addresses.iter().filter(|address| !skipped.contains(&address[..])).cloned())
         };
-        let (known, discovered) = (needed(known), needed(discovered));
+        let known = needed(known);
+        let discovered = needed(discovered);
         let is_mentioned =
             |address| statuses.iter().flat_map(|status| mentioned_by(status)).any(|it| it == address);
         if self.scope == Scope::Routing

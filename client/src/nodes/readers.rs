@@ -93,7 +93,9 @@ impl Readers {
     /// The choice for a survey that starts `now`.
     pub(super) fn choose(&mut self, now: Instant) -> Choice {
         if now >= self.counted_since + TOPOLOGY_AGE_MAX {
-            (self.earlier_reads, self.reads, self.counted_since) = (self.reads, 0, now);
+            self.earlier_reads = self.reads;
+            self.reads = 0;
+            self.counted_since = now;
         }
         self.choice.count = self.wanted();
         self.choice.clone()

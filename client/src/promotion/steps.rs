@@ -248,7 +248,8 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     /// the wait ended. `None` unless this command has interrupted an RW.
     async fn await_commit(&self, choice: &Choice) -> Option<Instant> {
         self.context.disrupted.filter(|_| choice.lossless)?;
-        let (rw, epoch) = (&choice.candidate.node, self.attempt.pledge().epoch);
+        let rw = &choice.candidate.node;
+        let epoch = self.attempt.pledge().epoch;
         let has_committed = |node: &NodeView| {
             node.log.as_ref().is_none_or(|log| log.committed.is_some_and(|at| at.epoch >= epoch))
         };

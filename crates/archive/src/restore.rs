@@ -134,7 +134,8 @@ impl Archive {
                 continue;
             }
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
-            let (staging, rest) = (Staging::new(&job.to.dir, whole)?, replay_bytes(begin, &extents));
+            let staging = Staging::new(&job.to.dir, whole)?;
+            let rest = replay_bytes(begin, &extents);
             let advance = |fetched, total| progress(fetched, total + rest);
             let fetched = match layers.fetch(&staging, layers_end, job.target.lsn.min(end), advance).await? {
                 Ok(fetched) => fetched,

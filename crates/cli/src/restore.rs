@@ -184,8 +184,8 @@ fn with_advice(error: ArchiveError, source: &str) -> Failure {
         let advice = "If the original's commit mode is unreadable, pass it with --commit-mode".into();
         return Failure::Advised { failure: Failure::from(error).into(), advice, seqno: None };
     }
-    let (is_gap, is_history) =
-        (matches!(error, ArchiveError::TooShort { .. }), matches!(error, ArchiveError::History { .. }));
+    let is_gap = matches!(error, ArchiveError::TooShort { .. });
+    let is_history = matches!(error, ArchiveError::History { .. });
     match Failure::from(error) {
         failure if is_gap || (failure.exit() == Exit::Damaged && !is_history) => {
             let advice = format!(

@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn a_thread_serves_many_busy_connections_in_turn() {
         crate::raise_open_files();
-        let (served, connected) = (Arc::new(AtomicUsize::new(0)), Arc::new(Barrier::new(CLIENTS)));
+        let served = Arc::new(AtomicUsize::new(0));
+        let connected = Arc::new(Barrier::new(CLIENTS));
         let waits = start_sessions(1).unwrap().block_on(async {
             let clients = (0..CLIENTS).map(|_| longest_wait(served.clone(), connected.clone()));
             JoinSet::from_iter(clients).join_all().await

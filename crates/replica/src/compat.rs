@@ -76,7 +76,8 @@ impl TransportProber {
             return self.trying.take().is_some_and(|trying| trying.join().unwrap_or(false));
         }
         if self.trying.is_none() && self.at <= Instant::now() {
-            let (peer, better) = (self.peer.clone(), self.better.clone());
+            let peer = self.peer.clone();
+            let better = self.better.clone();
             let probe = move || better.into_iter().any(|better| better.is_available(&peer));
             // The probe has timeouts, so its thread ends even if the prober is dropped.
             self.at = Instant::now() + self.retry;

@@ -36,7 +36,8 @@ impl ReplicaState {
     /// A replica without a link.
     pub fn new(log: Arc<ShardLog>, positions: Positions) -> ReplicaState {
         let (stats, upstream, current, last_fetch) = Default::default();
-        let (started, contact) = (Instant::now(), Contact::new());
+        let started = Instant::now();
+        let contact = Contact::new();
         ReplicaState { log, positions, stats, upstream, current, started, last_fetch, contact }
     }
 

@@ -91,7 +91,8 @@ impl CertificateExpiry {
 ///
 /// rustls has no accessor for it. But its verifier checks the period first, and names the violated bound in its error.
 fn validity(certificate: &CertificateDer<'_>) -> Option<Validity> {
-    let (parsed, roots) = (ParsedCertificate::try_from(certificate).ok()?, RootCertStore::empty());
+    let parsed = ParsedCertificate::try_from(certificate).ok()?;
+    let roots = RootCertStore::empty();
     let bound_violated_at = |time| {
         let time = UnixTime::since_unix_epoch(time);
         match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, &[]) {
@@ -116,7 +117,8 @@ mod tests {
     fn a_chain_expires_with_its_first_certificate_and_a_bundle_with_its_last() {
         let pem = |year, is_ca| {
             let mut params = CertificateParams::default();
-            (params.not_after, params.is_ca) = (date_time_ymd(year, 1, 31), is_ca);
+            params.not_after = date_time_ymd(year, 1, 31);
+            params.is_ca = is_ca;
             params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
         };
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -141,7 +143,8 @@ mod tests {
         let issued = date_time_ymd(2030, 1, 1);
         let pem = |not_before, not_after| {
             let mut params = CertificateParams::default();
-            (params.not_before, params.not_after) = (not_before, not_after);
+            params.not_before = not_before;
+            params.not_after = not_after;
             params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
         };
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -128,7 +128,8 @@ fn key(bytes: &[u8]) -> hmac::Key {
 fn parse_challenge<'a>(challenge: &'a str, secret: &str) -> Option<(&'a str, Derivation)> {
     let mut fields = challenge.splitn(3, ',');
     let mut field = |name: &str| fields.next()?.strip_prefix(name);
-    let (nonce, salt) = (field("r=")?, STANDARD.decode(field("s=")?).ok()?);
+    let nonce = field("r=")?;
+    let salt = STANDARD.decode(field("s=")?).ok()?;
     let iterations = field("i=")?.parse().ok().filter(|count: &NonZeroU32| count.get() <= ITERATIONS_MAX)?;
     Some((nonce, Derivation { secret: secret.into(), salt, iterations }))
 }

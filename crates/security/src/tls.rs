@@ -40,7 +40,9 @@ impl Certificate {
     /// Reads both PEM files, and checks that the key matches the first certificate.
     pub fn open(chain: &Path, key: &Path) -> Result<Certificate, SecurityError> {
         let files = vec![chain.to_owned(), key.to_owned()];
-        let (path, chain, key) = (chain.to_owned(), chain.to_owned(), key.to_owned());
+        let path = chain.to_owned();
+        let chain = chain.to_owned();
+        let key = key.to_owned();
         let certified = Watched::open(files, move || read(&chain, &key))?;
         Ok(Certificate(Arc::new(Resolver { path, certified, last_check: Mutex::default() })))
     }

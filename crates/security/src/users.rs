@@ -106,7 +106,8 @@ impl Users {
     /// salt, which every client receives before it has authenticated.
     #[doc(hidden)]
     pub fn digest(&self) -> String {
-        let (mut hash, listed) = (Context::new(&SHA256), self.listed.as_ref().map(Watched::get));
+        let mut hash = Context::new(&SHA256);
+        let listed = self.listed.as_ref().map(Watched::get);
         for (name, user) in listed.iter().flat_map(|listed| listed.iter()) {
             let shards = user.shards.encode();
             for part in [name.as_bytes(), user.role_name().as_bytes(), shards.as_bytes(), &user.password.salt]

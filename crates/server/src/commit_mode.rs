@@ -30,7 +30,8 @@ pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError
 
 /// The mode of the epoch that continues `log`. A promoted node asks the members before it weakens the cluster's.
 pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Result<EpochMode, OpenError> {
-    let (dir, own) = (&log.dir, own(config, &log.dir)?);
+    let dir = &log.dir;
+    let own = own(config, &log.dir)?;
     let previous = log.identity.history.current().map(|start| start.node).filter(|rw| *rw != dir.node());
     let (Some(previous), Some(stored)) = (previous, dir.commit()?.filter(|stored| own.weakens(*stored)))
     else {

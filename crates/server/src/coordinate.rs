@@ -100,7 +100,8 @@ impl Coordination {
         if !self.drill_guard.allows_etcd().await {
             return false;
         }
-        let (started, mut reason) = (Instant::now(), LastReason::default());
+        let started = Instant::now();
+        let mut reason = LastReason::default();
         let held = self.key.held();
         while !stop.is_stopped() && held.as_ref().is_none_or(|lease| lease.holds()) {
             match self.claim(followed, epoch, started.elapsed()).await {

@@ -85,6 +85,7 @@ fn name_of(packed: &str) -> ShardName {
 }
 
 fn merge<T: Ord>(a: impl Iterator<Item = T>, b: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
-    let (mut a, mut b) = (a.peekable(), b.peekable());
+    let mut a = a.peekable();
+    let mut b = b.peekable();
     std::iter::from_fn(move || b.next_if(|item| a.peek().is_none_or(|next| item < next)).or_else(|| a.next()))
 }

@@ -114,8 +114,8 @@ impl Embedded {
 
     pub(crate) fn status(&self, history: &History, visible: Lsn, holders: &[LeaseHolder]) -> EmbeddedStatus {
         let describe = |replica: &Arc<Replica>| {
-            let (link, mut row) =
-                (replica.status(history, visible, String::new()), EmbeddedReplica::default());
+            let link = replica.status(history, visible, String::new());
+            let mut row = EmbeddedReplica::default();
             row.read_lease = holders.iter().any(|holder| holder.address == link.address);
             row.rdma_fallback = replica.rdma_fallback().map(|cause| cause.name().into());
             (row.name, row.peer, row.transport) = (link.name, link.address, link.transport);

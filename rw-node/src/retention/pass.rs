@@ -91,7 +91,8 @@ impl Pass {
         };
         loop {
             // The blocking task gets no reference to `rw`, so the role can end even if a file read hangs.
-            let (log, stop) = (rw.committer.log.clone(), rw.stop.clone());
+            let log = rw.committer.log.clone();
+            let stop = rw.stop.clone();
             let Ok(planned) = spawn_blocking(move || pass.plan(&log, &stop)).await else {
                 // The runtime is shutting down.
                 return std::future::pending().await;
@@ -223,7 +224,9 @@ impl Pass {
         let longest = removals.iter().map(|removal| shard(removal).as_str().len()).max().unwrap_or(0);
         let fitting = (rw.wal.ring().bytes() / RING_ENTRIES_MIN) as usize / (longest + STEP_BYTES);
         for batch in removals.chunks(fitting.min(COMMIT_SHARDS)) {
-            let (began, mut pause, earlier_error) = (Instant::now(), RETRY_MIN, rw.retention.status().error);
+            let began = Instant::now();
+            let mut pause = RETRY_MIN;
+            let earlier_error = rw.retention.status().error;
             loop {
                 if headwater_wal::now_ms() < self.ages.now_ms() {
                     return ControlFlow::Break(());

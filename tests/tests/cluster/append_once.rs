@@ -14,7 +14,8 @@ use serde_json::json;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_response_is_settled_by_the_receipt() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (rw, client) = (cluster.rw.address(), cluster.unrecorded_client().await);
+    let rw = cluster.rw.address();
+    let client = cluster.unrecorded_client().await;
     let append = "append s same --producer p --sequence 1";
     client.append(&name("s"), "same".into()).await.unwrap();
     let relay = FaultyRelay::start(rw, Fault::LoseResponse(is_write)).await;
@@ -36,7 +37,8 @@ async fn a_lost_response_is_settled_by_the_receipt() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_attempt_does_not_write_again() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, [producer, shard]) = (cluster.unrecorded_client().await, ["p", "s"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [producer, shard] = ["p", "s"].map(name);
     let relay = FaultyRelay::start(cluster.rw.address(), Fault::Hold(is_write)).await;
     let delayed = connect(options_at(relay.address())).await;
     let overtake = async {
@@ -56,7 +58,8 @@ async fn a_delayed_attempt_does_not_write_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_repetitions_agree_and_receipts_stay_bounded() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [p, q, shard]) = (cluster.unrecorded_client().await, ["p", "q", "s"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [p, q, shard] = ["p", "q", "s"].map(name);
     let count = RECEIPTS_KEPT + 5;
     let produce = async |producer| {
         let mut seqnos = Vec::new();
@@ -100,7 +103,8 @@ async fn racing_repetitions_agree_and_receipts_stay_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repetition_waits_for_its_commit_mode() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let (client, [producer, shard]) = (cluster.unrecorded_client().await, ["p", "s"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [producer, shard] = ["p", "s"].map(name);
     let append = async |client: Client| client.append_once(&producer, 0, &shard, "x".into()).await;
     append(client.clone()).await.unwrap();
     let deadline = Duration::from_millis(500);

@@ -329,7 +329,8 @@ async fn a_checkpoint_archived_ahead_of_the_log_leaves_no_gap() {
     cluster.rw.kill();
     // As if the RW had crashed before it uploaded any log after its checkpoints.
     delete_files(archived_objects(&archive, ".log").iter().filter(|object| !earlier.contains(object)));
-    let (to, time) = (dir.path().join("early"), crate::fixtures::archive::rfc3339(writer.states[1].1));
+    let to = dir.path().join("early");
+    let time = crate::fixtures::archive::rfc3339(writer.states[1].1);
     let (_, early) =
         restore(&[archive.to_str().unwrap(), "--to", to.to_str().unwrap(), "--time", &time]).await;
     assert_eq!(early["is_cut_short"], true, "{early}");

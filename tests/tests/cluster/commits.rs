@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_is_applied_whole_or_not_at_all() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [a, b, c]) = (cluster.unrecorded_client().await, ["a", "b", "c"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [a, b, c] = ["a", "b", "c"].map(name);
     let commit = Commit::new().if_head(&b, None).append(&a, "a0").append(&a, "a1").begin(&b, seqno(7), "b7");
     let commit = commit.truncate(&a, seqno(1));
     let Outcome::Committed { lsn, effects } = client.commit(&commit).await.unwrap() else { panic!() };
@@ -77,7 +78,8 @@ async fn the_cli_commits_binary_data_and_reads_it_back() {
 async fn the_last_entries_may_exceed_one_response() {
     let flags = [("entry-bytes-max", "4MiB"), ("ring-bytes", "16MiB"), ("segment-bytes", "16MiB")];
     let cluster = Cluster::start(&flags, &[]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     let entries = [b"a".to_vec(), b"b".to_vec(), vec![b'c'; 4 << 20], vec![b'd'; 4 << 20]];
     for data in &entries {
         committed(&client, Commit::new().append(&shard, data.clone())).await;

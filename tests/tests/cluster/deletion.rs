@@ -11,7 +11,8 @@ use serde_json::json;
 #[tokio::test(flavor = "multi_thread")]
 async fn no_stale_write_succeeds_after_a_deletion() {
     let mut cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     assert_eq!(client.delete(&shard).await, Err(ClientError::Refused(Error::UnknownShard)));
     assert_eq!(client.recreate(&shard, "x".into()).await, Err(ClientError::Refused(Error::UnknownShard)));
     committed(&client, Commit::new().append(&shard, "0").append(&shard, "1")).await;
@@ -40,7 +41,8 @@ async fn no_stale_write_succeeds_after_a_deletion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_watch_reports_a_deletion_and_not_a_changed_history() {
     let mut cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     client.append(&shard, "0".into()).await.unwrap();
     let mut watch = client.watch(&shard, Seqno::ZERO).await.unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap().data, "0");
@@ -84,7 +86,8 @@ async fn every_put_adds_one_entry_while_others_delete_and_recreate() {
     // The name imitates the message that carries the deleted head.
     let shard = name("s ended at seqno 999; to reuse the name, recreate it at a higher seqno");
     let writers = (0..8).map(async |_| {
-        let (client, mut seqnos) = (cluster.unrecorded_client().await, Vec::new());
+        let client = cluster.unrecorded_client().await;
+        let mut seqnos = Vec::new();
         for _ in 0..20 {
             seqnos.push(client.put(&shard, "x".into()).await.unwrap().0.get());
             client.delete(&shard).await.unwrap();

@@ -71,7 +71,8 @@ async fn all_reads(client: &Client) -> Metas {
 async fn every_read_reports_the_lsn_and_time_of_the_write_on_every_node() {
     let now_ms = || UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     let (before, cluster) = (now_ms(), Cluster::start(&[], &["tcp"]).await);
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     client.begin(&shard, seqno(5), "truncated".into()).await.unwrap();
     let (_, alone) = client.append(&shard, vec![0; 5000].into()).await.unwrap();
     let together = append_to(&client, &["s", "deleted", "s"]).await;
@@ -107,7 +108,8 @@ async fn entries_sort_into_commit_order_across_shards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn long_reads_keep_entries_and_metadata_aligned() {
     let cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &["tcp"]).await;
-    let (client, mut expected) = (cluster.unrecorded_client().await, Vec::new());
+    let client = cluster.unrecorded_client().await;
+    let mut expected = Vec::new();
     for _ in 0..3 {
         let lsn = append_to(&client, &["s"; 3000]).await;
         expected.extend((0..3000).map(|step| Some((lsn, step))));
@@ -193,7 +195,8 @@ async fn only_watches_that_opt_in_request_metadata() {
     let cluster = Cluster::start(&[], &[]).await;
     let (rw, shard) = (cluster.rw.address(), &name("s"));
     let plain_reads = async |relay: &str| {
-        let (client, node) = (reader_at(relay).await, Connection::open(relay, PATIENCE).await.unwrap());
+        let client = reader_at(relay).await;
+        let node = Connection::open(relay, PATIENCE).await.unwrap();
         let watches = [
             client.watch_next(shard).await,
             client.watch(shard, Seqno::ZERO).await,
@@ -219,7 +222,8 @@ async fn only_watches_that_opt_in_request_metadata() {
     };
     timeout(PATIENCE, interleave_with_meta(rw, plain_reads, check)).await.unwrap();
 
-    let (client, node) = (reader_at(rw).await, Connection::open(rw, PATIENCE).await.unwrap());
+    let client = reader_at(rw).await;
+    let node = Connection::open(rw, PATIENCE).await.unwrap();
     let watches = [client.watch_next_with_meta(shard).await, node.watch_with_meta(shard, seqno(2)).await];
     let lsn = append_to(&client, &["s"]).await;
     for watch in watches {

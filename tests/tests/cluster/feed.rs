@@ -56,7 +56,8 @@ async fn o2_every_node_has_the_same_feed_and_accepts_its_positions_across_epochs
 async fn o3_a_consumer_may_truncate_what_it_has_processed_and_any_more_is_a_gap() {
     let mut cluster = Cluster::start(&[TINY[0], STATE_ONLY], &[]).await;
     fill(&cluster, 0..300).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("b"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("b");
     let position = After(read(&client, "b", Beginning).await.remove(50).1);
     client.truncate(&shard, seqno(51)).await.unwrap();
     let rest = read(&client, "b", position.clone()).await;
@@ -86,10 +87,8 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
         ("evict-above", "1MiB"),
     ];
     let cluster = Cluster::start(&flags, &[]).await;
-    let (client, shards) = (
-        cluster.unrecorded_client().await,
-        Vec::from_iter((0..10_000).rev().map(|n| name(&format!("p/{n}")))),
-    );
+    let client = cluster.unrecorded_client().await;
+    let shards = Vec::from_iter((0..10_000).rev().map(|n| name(&format!("p/{n}"))));
     let mut follower = client.feed("p/", Now, Strong);
     let start = After(next(&mut follower).await.unwrap().position);
     for (count, bytes) in [(10_000, 1), (3, 1 << 20), (10_000, 2)] {

@@ -65,7 +65,8 @@ fn summary(changes: &[Value]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_come_in_commit_order_and_every_line_resumes() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     assert!(feed(rw, "").is_empty());
     for shards in [&["z"][..], &["a"], &["m"], &["z", "a", "m"], &["gone"]] {
         append_to(&client, shards).await;
@@ -100,10 +101,12 @@ async fn changes_come_in_commit_order_and_every_line_resumes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn it_starts_at_a_time_or_after_an_export() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     let empty = lines(&run(rw, "export empty --json"))[0]["lsn"].take();
     append_to(&client, &["old"]).await;
-    let (export, now) = (lines(&run(rw, "export full --json")).remove(0), run(rw, "feed --since now"));
+    let export = lines(&run(rw, "export full --json")).remove(0);
+    let now = run(rw, "feed --since now");
     assert_eq!((&export["entries"], &*now.stdout), (&json!(1), ""));
     append_to(&client, &["new"]).await;
     let all = feed(rw, "");
@@ -123,7 +126,8 @@ async fn it_starts_at_a_time_or_after_an_export() {
 #[tokio::test(flavor = "multi_thread")]
 async fn it_follows_until_a_signal_or_a_closed_pipe() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     append_to(&client, &["first"]).await;
     let mut feeds = ["", "--json", ""].map(|flag| spawn(rw, &format!("feed --follow {flag}")));
     assert!(feeds.iter_mut().all(|feed| feed.line().unwrap().contains("first")));
@@ -151,7 +155,8 @@ async fn it_follows_until_a_signal_or_a_closed_pipe() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_signal_leaves_a_stalled_reader_with_whole_commits() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     // Several batches, and more than a pipe holds.
     for _ in 0..300 {
         append_to(&client, &["shard"; 13]).await;
@@ -177,7 +182,8 @@ async fn a_signal_leaves_a_stalled_reader_with_whole_commits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_is_always_reported() {
     let cluster = Cluster::start(&[STATE_ONLY], &[]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     append_to(&client, &["a", "a", "a", "b"]).await;
     let start = after(&feed(rw, "")[0]);
     committed(&client, Commit::new().truncate(&name("a"), seqno(2)).delete(&name("b"))).await;
@@ -233,7 +239,8 @@ async fn a_user_sees_only_its_prefixes_also_in_gaps() {
         .set("users", path("users").display())
         .start()
         .await;
-    let (client, ann) = (rw.unrecorded_client().await, "--user ann --secret-file ann");
+    let client = rw.unrecorded_client().await;
+    let ann = "--user ann --secret-file ann";
     append_to(&client, &["d/1", "a", "b", "b/1", "c/1"]).await;
     let own = feed(&rw, ann);
     assert_eq!(summary(&own), "append d/1 0, append b/1 0;");
@@ -259,7 +266,8 @@ async fn a_restored_cluster_refuses_a_position_but_continues_after_its_lsn() {
     let archive = tempfile::tempdir().unwrap();
     let archive = archive.path().to_str().unwrap();
     let cluster = Cluster::start(&[("archive", archive), ("archive-every", "50ms")], &[]).await;
-    let (client, rw) = (cluster.unrecorded_client().await, &cluster.rw);
+    let client = cluster.unrecorded_client().await;
+    let rw = &cluster.rw;
     let (first, _) = (append_to(&client, &["gone"]).await, append_to(&client, &["z"]).await);
     let start = after(&feed(rw, "")[0]);
     let end = committed(&client, Commit::new().delete(&name("gone"))).await;

@@ -17,7 +17,8 @@ async fn an_ro_exports_metrics_and_is_ready_while_it_serves_strong_reads() {
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     let shard = shard("a");
     cluster.client().await.compare_and_set(&shard, None, Bytes::from("x")).await.unwrap();
-    let (rw, ro) = (cluster.rw.http_address().await, cluster.ros[0].http_address().await);
+    let rw = cluster.rw.http_address().await;
+    let ro = cluster.ros[0].http_address().await;
 
     for node in [&rw, &ro] {
         assert_eq!(http_get(node, "/readyz", "").await, (200, "ready\n".into()));

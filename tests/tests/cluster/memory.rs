@@ -45,7 +45,8 @@ async fn memory(node: &Node) -> MemoryStatus {
 
 /// Appends entries of `bytes` to a new shard, until there are `count` or the quota is exhausted. Returns their number.
 async fn fill(node: &Node, shard: &str, bytes: usize, count: u64) -> u64 {
-    let (connection, data) = (node.direct().await, Bytes::from(vec![7; bytes]));
+    let connection = node.direct().await;
+    let data = Bytes::from(vec![7; bytes]);
     for written in 0..count {
         let expected = written.checked_sub(1).map(seqno);
         match connection.compare_and_set(&name(shard), expected, data.clone(), PATIENCE).await {

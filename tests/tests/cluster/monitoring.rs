@@ -113,7 +113,8 @@ async fn alerts_and_dashboard_follow_failovers_and_outages() {
     let mut cluster = start_production(dir.path()).await;
     let prometheus = Prometheus::start(dir.path(), &configuration(&cluster).await).await;
     // Two more clusters with the default name. Each is scraped without labels, and also as a pod.
-    let (mut lost, kept) = (Cluster::start(&[HTTP], &[]).await, Cluster::start(&[HTTP], &[]).await);
+    let mut lost = Cluster::start(&[HTTP], &[]).await;
+    let kept = Cluster::start(&[HTTP], &[]).await;
     let unlabelled = json!({ "targets": [lost.rw.http_address().await, kept.rw.http_address().await] });
     let targets = [unlabelled, pod(&kept.rw, "kept").await, pod(&lost.rw, "lost").await];
     prometheus.discover(&targets);

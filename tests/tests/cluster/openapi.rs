@@ -74,7 +74,8 @@ async fn generated_typescript_and_python_clients_have_types_and_work() {
     let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("api-generators");
     assert!(installed.exists(), "the generators are missing: run scripts/install-deps --schemathesis");
     let cluster = Cluster::start(&API, &[]).await;
-    let (dir, address) = (tempfile::tempdir().unwrap(), cluster.rw.http_address().await);
+    let dir = tempfile::tempdir().unwrap();
+    let address = cluster.rw.http_address().await;
     for (name, text) in [
         ("openapi.json", &*http_get(&address, "/v1/openapi.json", "").await.1),
         ("app.mts", include_str!("openapi/app.mts")),

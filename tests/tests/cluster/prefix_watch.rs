@@ -38,8 +38,8 @@ fn stored(watch: &PrefixWatch) -> PrefixCursor {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_and_deletions_arrive_in_whole_commits() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
-    let (client, [a, b, old, other]) =
-        (cluster.unrecorded_client().await, ["p/a", "p/b", "p/old", "q"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [a, b, old, other] = ["p/a", "p/b", "p/old", "q"].map(name);
     committed(&client, Commit::new().begin(&a, seqno(3), "x").append(&old, "x").delete(&old)).await;
     let mut existing = client.watch_prefix(PrefixCursor::new("p/"));
     let mut from_now = client.watch_prefix(PrefixCursor::from_now("p/"));
@@ -69,7 +69,8 @@ async fn entries_and_deletions_arrive_in_whole_commits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cursor_resumes_after_any_event_and_never_passes_an_unaccepted_gap() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, [a, b]) = (cluster.unrecorded_client().await, ["a", "b"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [a, b] = ["a", "b"].map(name);
     let first = Commit::new().append(&a, "x").append(&a, "x").append(&b, "x");
     committed(&client, first.append(&b, "x").append(&b, "x")).await;
     let mut watch = client.watch_prefix(PrefixCursor::new(""));

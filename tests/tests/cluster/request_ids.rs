@@ -24,7 +24,8 @@ const LARGE: &[(&str, &str)] =
 #[tokio::test(flavor = "multi_thread")]
 async fn w1_concurrent_writes_to_one_shard_take_one_request_each() {
     let cluster = Cluster::start(LARGE, &[]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     let write = async |n: u64| match n % 3 {
         0 => client.append(&shard, "x".into()).await.unwrap().0,
         1 => client.put(&shard, "x".into()).await.unwrap().0,
@@ -95,7 +96,9 @@ async fn i1_a_repetition_has_the_first_result_after_a_restart_a_checkpoint_and_a
 #[tokio::test(flavor = "multi_thread")]
 async fn i1_a_failover_is_only_a_pause() {
     let mut cluster = Cluster::start_of_equals(&[("commit", "flushed:1")], &["tcp", "tcp"]).await;
-    let (client, written, done) = (cluster.unrecorded_client().await, Cell::new(0), Cell::new(false));
+    let client = cluster.unrecorded_client().await;
+    let written = Cell::new(0);
+    let done = Cell::new(false);
     let writers = join_all((0..16).map(async |writer| {
         let mut entries = Vec::new();
         while !done.get() {
@@ -128,7 +131,8 @@ async fn i1_a_failover_is_only_a_pause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn i2_a_lost_response_and_a_delayed_request_take_no_second_effect() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (direct, shard) = (cluster.unrecorded_client().await, name("s"));
+    let direct = cluster.unrecorded_client().await;
+    let shard = name("s");
     let relay = FaultyRelay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
     let result = connect(options_at(relay.address())).await.compare_and_set(&shard, None, "0".into()).await;
     assert!(matches!(result, Ok(Cas::Committed(Seqno::ZERO, _))), "{result:?}");
@@ -145,11 +149,12 @@ async fn i2_a_lost_response_and_a_delayed_request_take_no_second_effect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn i3_a_retry_after_its_id_has_expired_stays_unknown_and_an_idle_client_is_not_affected() {
     let cluster = Cluster::start(LARGE, &[]).await;
-    let (direct, [shard, filler]) = (cluster.unrecorded_client().await, ["s", "filler"].map(name));
+    let direct = cluster.unrecorded_client().await;
+    let [shard, filler] = ["s", "filler"].map(name);
     let relay = FaultyRelay::start(cluster.rw.address(), Fault::LoseResponse(is_write)).await;
     let stranding = FaultyRelay::start(cluster.rw.address(), Fault::Strand(is_write)).await;
-    let (client, idle) =
-        (connect(options_at(relay.address())).await, connect(options_at(stranding.address())).await);
+    let client = connect(options_at(relay.address())).await;
+    let idle = connect(options_at(stranding.address())).await;
 
     // The call sends its first attempt, and is not polled again until its receipt is gone.
     let mut call = Box::pin(client.append(&shard, "once".into()));
@@ -176,7 +181,8 @@ async fn i3_a_retry_after_its_id_has_expired_stays_unknown_and_an_idle_client_is
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repetition_waits_for_its_own_commit_mode() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (cluster.unrecorded_client().await.with_request_id("id"), name("s"));
+    let client = cluster.unrecorded_client().await.with_request_id("id");
+    let shard = name("s");
     let first = client.append(&shard, "x".into()).await.unwrap();
     let hasty = client.with_commit(CommitMode::Flushed(1)).with_deadline(Duration::from_secs(1));
     hasty.append(&shard, "x".into()).await.expect_err("there is no RO");
@@ -210,7 +216,8 @@ async fn the_cli_puts_and_takes_ids_and_bad_input_writes_nothing() {
 async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
     let clusters = [Cluster::start(&[], &[]).await, Cluster::start(&[], &[]).await];
     let relay = FaultyRelay::start(clusters[1].rw.address(), Fault::Protocol3).await;
-    let (new, old) = (clusters[0].unrecorded_client().await, connect(options_at(relay.address())).await);
+    let new = clusters[0].unrecorded_client().await;
+    let old = connect(options_at(relay.address())).await;
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..300 {
         let (shard, near) = (name(&random.u8(..20).to_string()), seqno(random.u64(..3)));
@@ -238,7 +245,8 @@ async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
         assert_eq!(result(&new).await, result(&old).await, "{write:?}");
     }
     // Each side recognizes the receipts that the other has written.
-    let (upgraded, [producer, shard]) = (clusters[1].unrecorded_client().await, ["p", "s"].map(name));
+    let upgraded = clusters[1].unrecorded_client().await;
+    let [producer, shard] = ["p", "s"].map(name);
     for (sequence, clients) in (0..).zip([[&old, &upgraded], [&upgraded, &old], [&old, &old]]) {
         for (client, repeated) in clients.into_iter().zip([false, true]) {
             let done = client.append_once(&producer, sequence, &shard, "x".into()).await.unwrap();

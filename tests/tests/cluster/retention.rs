@@ -87,7 +87,8 @@ async fn t2_each_limit_frees_evicted_entries_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t4_no_entry_is_removed_within_a_second_and_an_idle_log_expires_too() {
     let cluster = Cluster::start(&[("retention-every", "1s")], &[]).await;
-    let (client, began) = (cluster.unrecorded_client().await, std::time::Instant::now());
+    let client = cluster.unrecorded_client().await;
+    let began = std::time::Instant::now();
     set(&client, policy("").with_max_entries(1)).await;
     set(&client, policy("idle").with_max_age(Duration::from_secs(5))).await;
     committed(&client, Commit::new().append(&name("idle"), "0").append(&name("idle"), "1")).await;
@@ -154,7 +155,8 @@ async fn t1_policies_need_log_format_3_and_then_cover_older_entries() {
     assert!(cluster.unrecorded_client().await.set_retention(&hour).await.unwrap_err().is_upgrade_needed());
     cluster.rw.kill();
     cluster.rw.unset("log-format-max").start().await;
-    let (client, shard) = (cluster.unrecorded_client().await, name(SHARD));
+    let client = cluster.unrecorded_client().await;
+    let shard = name(SHARD);
     client.upgrade_format().await.unwrap();
     set(&client, hour.clone()).await;
     assert_eq!(client.set_retention(&hour).await, Ok(false));

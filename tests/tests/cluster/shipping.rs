@@ -31,7 +31,8 @@ async fn lap_a_stopped_ro(cluster: &Cluster, ring_bytes: usize) {
 
 async fn write_two_ring_buffers(cluster: &Cluster, ring_bytes: usize) {
     let rw = cluster.rw.connect().await;
-    let (shard, mut head) = (ShardName::new("s").unwrap(), None);
+    let shard = ShardName::new("s").unwrap();
+    let mut head = None;
     for n in 0..=2 * ring_bytes / ENTRY_BYTES {
         let data = Bytes::from(vec![n as u8; ENTRY_BYTES]);
         let Cas::Committed(seqno, _) = rw.compare_and_set(&shard, head, data, PATIENCE).await.unwrap() else {

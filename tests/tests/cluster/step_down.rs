@@ -40,7 +40,8 @@ async fn the_reported_pause_lasts_until_the_new_rw_commits() {
     // The lease is long enough to pause the previous RW before its successor serves.
     let cluster = Cluster::start(&[("commit", "flushed:1"), ("lease", "3s")], &["tcp"]).await;
     cluster.until_all_count().await;
-    let (previous, next) = (&cluster.rw, &cluster.ros[0]);
+    let previous = &cluster.rw;
+    let next = &cluster.ros[0];
     let stall = async {
         next.logged("promotion accepted").await;
         previous.pause();

@@ -25,7 +25,9 @@ async fn heads(map: &View<HeadMap>, level: Consistency) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_level_sees_its_write_on_each_node_and_a_view_resumes() {
     let cluster = Cluster::start(&[], &["shm", "tcp"]).await;
-    let (writer, state, mut count) = (cluster.rw.reader().await, Entries::default(), 0);
+    let writer = cluster.rw.reader().await;
+    let state = Entries::default();
+    let mut count = 0;
     for node in cluster.nodes() {
         let client = node.reader().await;
         let view = client.open_view("v/", state.clone()).await.unwrap();
@@ -74,7 +76,8 @@ async fn v1_a_failed_batch_fails_every_later_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v2_a_view_that_skips_a_gap_shows_no_part_of_a_commit() {
     let cluster = Cluster::start(&[STATE_ONLY], &[]).await;
-    let (writer, (proxy, reader)) = (cluster.rw.reader().await, proxied(&cluster.rw).await);
+    let writer = cluster.rw.reader().await;
+    let (proxy, reader) = proxied(&cluster.rw).await;
     write(&writer, "v/first").await;
     let states = [Entries::skipping(), Entries::default()];
     let [view, events] = [states[0].open(&reader).await, states[1].open(&reader).await];
@@ -107,7 +110,8 @@ async fn v2_a_view_that_skips_a_gap_shows_no_part_of_a_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missed_deletion_rebuilds_a_view_once_its_tombstone_has_expired() {
     let cluster = Cluster::start(&[STATE_ONLY, FREQUENT_RETENTION], &[]).await;
-    let (client, state) = (cluster.rw.reader().await, Entries::skipping());
+    let client = cluster.rw.reader().await;
+    let state = Entries::skipping();
     write(&client, "v/gone").await;
     state.open(&client).await.close().await;
     // This gap alone could be skipped.
@@ -126,7 +130,8 @@ async fn a_missed_deletion_rebuilds_a_view_once_its_tombstone_has_expired() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v6_a_stalled_view_fails_its_reads_delays_no_commit_and_catches_up_in_few_batches() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, state) = (cluster.rw.reader().await, Entries::default());
+    let client = cluster.rw.reader().await;
+    let state = Entries::default();
     let view = state.open(&client.with_deadline(Duration::from_secs(2))).await;
     let gate = state.gate.lock().await;
     for _ in 0..200 {

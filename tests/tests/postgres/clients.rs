@@ -56,7 +56,8 @@ async fn psql_runs_interactive_commands() {
     assert_eq!(out.lines().collect::<Vec<_>>(), ["orders|0|\\x6f6e65", "orders|1|two", "rw|rw", "ro0|ro"]);
 
     // Of several addresses it finds the one that takes writes.
-    let (ro, rw) = (cluster.ros[0].pg_address().await, cluster.rw.pg_address().await);
+    let ro = cluster.ros[0].pg_address().await;
+    let rw = cluster.rw.pg_address().await;
     let port = |address: &str| address.rsplit_once(':').unwrap().1.to_owned();
     let mut psql = Command::new("psql");
     psql.env("PGTARGETSESSIONATTRS", "read-write").args([
@@ -166,7 +167,8 @@ async fn postgres_js_works_with_its_defaults() {
 #[tokio::test(flavor = "multi_thread")]
 async fn libpq_skips_a_node_that_has_no_role_yet() {
     let (cluster, dir) = (cluster(0).await, tempfile::tempdir().unwrap());
-    let (address, rw) = (format!("127.0.0.1:{}", free_port()), cluster.rw.pg_address().await);
+    let address = format!("127.0.0.1:{}", free_port());
+    let rw = cluster.rw.pg_address().await;
     let (secret, users) = (dir.path().join("secret"), dir.path().join("users.toml"));
     let user = BTreeMap::from([("postgres", User::new(Role::Writer, "", "sesame"))]);
     fs::write(&secret, "0123456789abcdef").unwrap();

@@ -39,7 +39,8 @@ pub(crate) fn documented(n: usize) -> &'static str {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consensus_table_moves_from_postgresql_and_back() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
-    let (theirs, ours) = (postgresql.address(), &*cluster.rw.pg_address().await);
+    let theirs = postgresql.address();
+    let ours = &*cluster.rw.pg_address().await;
     let client = connect(theirs).await;
     for n in 0..3 {
         let output = shell(&format!("({}) 2>&1; echo status $?", documented(n)), theirs, ours).await;

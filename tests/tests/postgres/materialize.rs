@@ -111,7 +111,8 @@ async fn the_oracle_gives_each_timestamp_once_and_keeps_no_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guide_moves_both_tables_from_their_schemas() {
     let (postgresql, cluster) = tokio::join!(PostgreSql::start(), unrecorded(0));
-    let (theirs, ours) = (postgresql.address(), &*cluster.rw.pg_address().await);
+    let theirs = postgresql.address();
+    let ours = &*cluster.rw.pg_address().await;
     let layout = format!(
         "CREATE SCHEMA consensus; CREATE TABLE consensus.consensus {COLUMNS};
          CREATE SCHEMA tsoracle; CREATE TABLE tsoracle.timestamp_oracle {ORACLE};

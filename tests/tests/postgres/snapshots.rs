@@ -16,7 +16,8 @@ use crate::session::{promote_with_loss, switch_over};
 #[tokio::test(flavor = "multi_thread")]
 async fn r8_appends_fail_no_read() {
     let cluster = roomy(1).await;
-    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
+    let rw = cluster.rw.pg_address().await;
+    let ro = cluster.ros[0].pg_address().await;
     let mut others = [Raw::connect(&rw).await.unwrap(), Raw::connect(&ro).await.unwrap()];
     load(&rw, "consensus", 0..5_100, |n| format!("s{n}\t0\tx")).await;
     play(&mut others, "0: DELETE FROM consensus WHERE shard = 's0'").await;
@@ -157,7 +158,8 @@ async fn after_a_checkpoint_is_loaded_a_snapshot_returns_its_rows_or_conflicts()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_outlasts_switchovers_but_not_the_loss_of_writes() {
     let mut cluster = roomy(1).await;
-    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
+    let rw = cluster.rw.pg_address().await;
+    let ro = cluster.ros[0].pg_address().await;
     load(&rw, "consensus", 0..300, |n| format!("a\t{n}\t")).await;
     // Only sessions that began on an RO outlive a step-down.
     let (mut sessions, mut client) = (vec![Raw::connect(&ro).await.unwrap()], connect(&ro).await);

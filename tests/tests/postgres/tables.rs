@@ -10,7 +10,8 @@ use crate::script::{COLUMNS, play, sessions, unrecorded};
 #[tokio::test]
 async fn a_created_database_is_separate_and_other_names_share_one() {
     let cluster = unrecorded(1).await;
-    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
+    let rw = cluster.rw.pg_address().await;
+    let ro = cluster.ros[0].pg_address().await;
     let script = "
         0: INSERT INTO consensus VALUES ('shared', 0, '')
         0: CREATE DATABASE own => CREATE DATABASE

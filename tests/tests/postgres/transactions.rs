@@ -167,7 +167,8 @@ async fn a_transaction_is_limited_to_one_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_multi_row_inserts_are_atomic_on_every_node() {
     let cluster = unrecorded(1).await;
-    let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
+    let rw = cluster.rw.pg_address().await;
+    let ro = cluster.ros[0].pg_address().await;
     let write = async |_| {
         let (writer, reader, mut won) = (connect(&rw).await, connect(&ro).await, 0);
         for seqno in 0..30i64 {

@@ -38,8 +38,8 @@ impl Layers<'_> {
             progress(done, total);
             let copy = ArchivedLayer { dir, ..layer.clone() };
             if target.verify_layer(&copy).await.is_err() {
-                let (file, path) =
-                    (self.source_of(layer).verified_copy(layer).await?, target.layer_path(&copy));
+                let file = self.source_of(layer).verified_copy(layer).await?;
+                let path = target.layer_path(&copy);
                 target.write(|store| put_file(store, &path, &file, &scratch, layer.bytes)).await?;
                 target.verify_layer(&copy).await?;
             }

@@ -87,7 +87,8 @@ impl Archive {
             let Base { checkpoint: begin, reach } = bases[index];
             let (extents, end) = job.log_from(begin);
             let (whole, layers_end) = begin.map(|begin| (begin.whole, begin.layers_end)).unwrap_or_default();
-            let (staging, rest) = (Staging::new(&job.to.dir, whole)?, replay_bytes(begin, &extents));
+            let staging = Staging::new(&job.to.dir, whole)?;
+            let rest = replay_bytes(begin, &extents);
             let advance = |fetched, total| progress(fetched, total + rest);
             let fetched = layers.fetch(&staging, layers_end, reach, advance).await?;
             let fetched = fetched.expect("a salvage accepts gaps");

@@ -74,7 +74,9 @@ pub(super) async fn run(
             table +=
                 &format!("\n{}, {}", units::of(files, "history file", "history files"), units::bytes(bytes));
         }
-        let (cluster, id, place) = (Name(&log.cluster), log.cluster_id, shell_word(place));
+        let cluster = Name(&log.cluster);
+        let id = log.cluster_id;
+        let place = shell_word(place);
         format!(
             "cluster {cluster} ({id})\n{table}\nThe log ends at LSN {end}{remark}.\n\
              Restore with: headwater restore {place} --to DIR [--lsn LSN{time_flag}]"

@@ -46,7 +46,8 @@ pub(super) fn list(report: &Report) -> Option<String> {
     let lines = report.problems.iter().map(|problem| {
         let severity = if is_critical(problem) { "critical" } else { "warning" };
         let node = Name(problem.address.as_deref().map_or("cluster", |address| name_at(report, address)));
-        let (summary, remedy) = (problem.kind.summary(), problem.kind.remedy());
+        let summary = problem.kind.summary();
+        let remedy = problem.kind.remedy();
         format!("{severity} [{node}] {summary}: {}\n    {remedy}\n", Message(&problem.detail))
     });
     (!report.problems.is_empty()).then(|| lines.collect())

@@ -265,7 +265,8 @@ fn f17_an_rw_in_doubt_lends_its_role_and_takes_it_back_once() {
 
     let caught_up = changed(&behind, |own| {
         log(own).doubt = None;
-        (own.attached, own.lease_expired) = (true, false);
+        own.attached = true;
+        own.lease_expired = false;
     });
     let moved_on = changed(&caught_up, |own| own.promised = NEXT_TERM.next_term());
     assert_eq!(comeback.clone().decide(&moved_on, TICK), None);

@@ -156,7 +156,8 @@ fn f14_restarted_ros_preempt_if_the_last_rw_is_among_them_with_its_whole_log() {
 #[test]
 fn f14_an_ro_that_is_catching_up_is_no_witness_that_the_rw_is_unreachable() {
     let mut ros = detached(3, 1);
-    (ros[1].attached, ros[1].lease_expired) = (true, true);
+    ros[1].attached = true;
+    ros[1].lease_expired = true;
     assert!(may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "a link outlasts a frozen RW");
     ros[1].reached_epoch = Some(FIRST);
     assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros));

@@ -124,7 +124,8 @@ fn f11_a_torn_record_that_no_promising_node_is_known_to_have_may_be_a_lost_write
 fn f11_a_promise_can_reveal_an_epoch_that_began_after_the_survey() {
     let torn = after_torn_write(200);
     let mut intact = after_torn_write(100);
-    (log(&mut intact[0]).doubt, log(&mut intact[0]).doubt_limit) = (None, None);
+    log(&mut intact[0]).doubt = None;
+    log(&mut intact[0]).doubt_limit = None;
     for mut nodes in [torn, intact] {
         let attempt = plan(Mode::Failover, None, &nodes).unwrap();
         assert!(!attempt.choose(&promises(&nodes)).unwrap().may_lose_writes);
@@ -151,7 +152,8 @@ fn f11_an_earlier_rw_lacks_an_epoch_that_a_restarted_ro_has_lost() {
     // Node 1 succeeded node 0, and is down. Node 2 flushed only its member list.
     let mut nodes = after_restart(3, CommitMode::Received(1));
     nodes.remove(1);
-    (nodes[0].role, nodes[1].members.epoch) = (NodeRole::Ro, NEXT_TERM);
+    nodes[0].role = NodeRole::Ro;
+    nodes[1].members.epoch = NEXT_TERM;
     assert_eq!(plan(Mode::Failover, None, &nodes), Err(Refusal::Restarted("n2".into())));
     nodes[1].uptime = RESTART_GRACE;
     let choice = promote(Mode::Failover, None, &nodes).unwrap();

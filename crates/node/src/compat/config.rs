@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn both_loaders_pass_their_sources_on() {
-        let (args, defaults) = (["node", "--name=a"].map(OsString::from), Common::new("node", "127.0.0.1:0"));
+        let args = ["node", "--name=a"].map(OsString::from);
+        let defaults = Common::new("node", "127.0.0.1:0");
         let config = load(Command::new("node"), args.clone(), &[&Common::SETTINGS], &defaults).unwrap();
         assert_eq!(config.name, "a");
         let variables = [("HEADWATER_CLUSTER".into(), "b".into())];

@@ -111,7 +111,8 @@ impl<S: Service> Acceptor<S> {
         if protocol != CLIENT {
             return self.attach(into_wire(stream)?, principal).map(|()| None);
         }
-        let (memory, stop) = (&self.limits.memory, self.stop.clone());
+        let memory = &self.limits.memory;
+        let stop = self.stop.clone();
         let reserved = || (memory.reserved_account(), Lane::Reserved { since: Instant::now() });
         let (account, lane) = match self.permits.is_shared(permit).then(|| memory.account()) {
             Some(Ok(account)) => (account, Lane::Control),
@@ -256,7 +257,8 @@ mod tests {
     #[tokio::test]
     async fn a_control_command_overtakes_the_requests_of_many_clients() {
         const CLIENTS: usize = 100;
-        let (served, mut peers) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+        let served = Arc::new(AtomicUsize::new(0));
+        let mut peers = Vec::new();
         let mut connect = || {
             let (peer, node) = std::os::unix::net::UnixStream::pair().unwrap();
             node.set_nonblocking(true).unwrap();
@@ -264,7 +266,8 @@ mod tests {
             UnixStream::from_std(node).unwrap()
         };
         let clients = Vec::from_iter((0..CLIENTS).map(|_| {
-            let (mut socket, served) = (connect(), served.clone());
+            let mut socket = connect();
+            let served = served.clone();
             tokio::spawn(Sliced::new(async move {
                 let session = async {
                     served.fetch_add(1, Relaxed);
@@ -274,7 +277,8 @@ mod tests {
                 in_turns(pin!(session)).await;
             }))
         }));
-        let (mut socket, seen) = (connect(), served.clone());
+        let mut socket = connect();
+        let seen = served.clone();
         let command = tokio::spawn(async move { socket.read_u8().await.map(|_| seen.load(Relaxed)) });
         while served.load(Relaxed) < CLIENTS {
             tokio::task::yield_now().await;

@@ -195,7 +195,8 @@ impl<S: Service> Session<S> {
                 let mut has_written = false;
                 while unsent && let Some(written) = self.output.write_some(&mut writer).now_or_never() {
                     needs_flush = wrote(written?, &mut meter) && buffers;
-                    (unsent, has_written) = (!self.output.is_empty() || needs_flush, true);
+                    unsent = !self.output.is_empty() || needs_flush;
+                    has_written = true;
                 }
                 if !unsent && !has_backlog(&meter) {
                     tokio::select! {

@@ -307,7 +307,8 @@ impl RequestFrame {
             if kind == wrapper
                 && let Ok((inner, at)) = find_trailer(body)
             {
-                (kind, body) = (inner, &body[..at]);
+                kind = inner;
+                body = &body[..at];
             }
         }
         matches!(RequestFrame::plain_kind(kind), COMMIT..=RETENTION)
@@ -409,7 +410,8 @@ const TRAILER_END_BYTES: usize = 5;
 
 /// Gives the frame that begins at `start` the kind `wrapper`, and a trailer with the fields that `put` appends.
 fn wrap(out: &mut BytesMut, start: usize, wrapper: u8, put: impl FnOnce(&mut BytesMut)) {
-    let (kind, body_end) = (std::mem::replace(&mut out[start + 4], wrapper), out.len());
+    let kind = std::mem::replace(&mut out[start + 4], wrapper);
+    let body_end = out.len();
     put(out);
     out.put_u32_le(count(out.len() - body_end));
     out.put_u8(kind);
@@ -522,7 +524,8 @@ mod tests {
                 (forwarded(&hop, forwarded(&hop, commit())), false, false),
                 (with_id(forwarded(&hop, commit())), false, false),
             ] {
-                let (sent, mut bytes) = (RequestFrame::new(1, 2, request), BytesMut::new());
+                let sent = RequestFrame::new(1, 2, request);
+                let mut bytes = BytesMut::new();
                 sent.clone().encode(&mut bytes);
                 let frame = frame::split(&mut bytes, usize::MAX).unwrap().unwrap();
                 assert_eq!(RequestFrame::has_lists(frame.kind, &frame.body), has_lists, "{sent:?}");

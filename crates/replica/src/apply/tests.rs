@@ -235,9 +235,11 @@ fn r9_large_commits_are_indexed_before_they_are_applied_one_per_step() {
     let ends = [0, BATCH].map(|first| {
         rw.appender.append(&Prepared::commit(&Vec::from_iter((first..first + BATCH).map(append)))).unwrap()
     });
-    let (log, mut applier) = (ShardLog::new(), rw.applier(rw.wal.history()));
+    let log = ShardLog::new();
+    let mut applier = rw.applier(rw.wal.history());
     applier.step(ends[1], start, false, &log).unwrap();
-    let (index, applied) = (applier.unapplied.clone(), headwater_timestamp::Position::new(start));
+    let index = applier.unapplied.clone();
+    let applied = headwater_timestamp::Position::new(start);
     assert_eq!(["2047", "2048"].map(|shard| index.is_unchanged(shard, &applied, ends[1])), [false, true]);
     for end in ends {
         assert!(applier.step(ends[1], ends[1], false, &log).unwrap());

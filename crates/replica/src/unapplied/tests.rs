@@ -22,9 +22,11 @@ fn commit(shards: &[u64], end: u64) -> Received<AnyRecord> {
 #[test]
 fn r9_the_index_never_hides_a_change_and_covers_all_that_is_pending() {
     let mut random = fastrand::Rng::with_seed(9);
-    let (index, mut pending) = (Unapplied::new(), VecDeque::new());
+    let index = Unapplied::new();
+    let mut pending = VecDeque::new();
     // The shards of the record that ends at each LSN.
-    let (mut log, mut applied) = (vec![Vec::new()], 0);
+    let mut log = vec![Vec::new()];
+    let mut applied = 0;
     for _ in 0..300 {
         for _ in 0..random.usize(..4) {
             let count = if random.bool() { 1 } else { random.usize(..800) };

@@ -50,7 +50,8 @@ fn a_key_is_derived_once_for_each_secret_salt_and_iteration_count() {
 
 #[test]
 fn a_node_must_sign_this_exchange() {
-    let (keys, user) = (KeyCache::default(), ("a", &b"s"[..], 1));
+    let keys = KeyCache::default();
+    let user = ("a", &b"s"[..], 1);
     let (_, replayed) = exchange(&keys, "a", user).unwrap();
     for signature in [&replayed[..], "v=", "e=other-error", ""] {
         exchange(&keys, "a", user).unwrap().0.verify(signature.as_bytes()).unwrap_err();

@@ -158,7 +158,9 @@ impl Arbiter for KeyArbiter<'_> {
             log_preemption(holding.holder(), fault);
             preempted = Some(holding);
         }
-        let (key, epoch, on_behalf) = (&self.node.key, own.epoch.next(), request.on_behalf);
+        let key = &self.node.key;
+        let epoch = own.epoch.next();
+        let on_behalf = request.on_behalf;
         let promoted = match preempted {
             Some(holding) if self.is_fenced_by_quorum(&holding, nodes) => {
                 let promote = move |lease: &Leadership| {

@@ -20,7 +20,8 @@ const STEP_DOWN_MAX: Duration = Duration::from_secs(10);
 
 impl Failover {
     pub(super) async fn hand_over_when_stalled(&self, ttl: Duration) {
-        let (started, mut handover) = (Instant::now(), Handover::default());
+        let started = Instant::now();
+        let mut handover = Handover::default();
         let mut reason = LastReason::default();
         let resignation =
             if self.etcd.is_some() { "releasing the leader key" } else { "starting an election" };
@@ -88,7 +89,8 @@ impl Failover {
 
     pub(super) async fn supersede_abandoned_promises(&self) {
         let Some(elections) = self.elections else { return };
-        let (started, mut promises) = (Instant::now(), AbandonedPromises::default());
+        let started = Instant::now();
+        let mut promises = AbandonedPromises::default();
         loop {
             sleep(elections.timeout).await;
             if !self.peers.own().await.is_some_and(|own| promises.must_survey(&own)) {

@@ -63,7 +63,8 @@ impl Monitor {
             self.is_silent = false;
             return None;
         }
-        let (address, sent) = (&self.incumbent.address, self.started.elapsed());
+        let address = &self.incumbent.address;
+        let sent = self.started.elapsed();
         let left = self.watchdog.time_left(own, sent).filter(|left| self.is_silent && !left.is_zero());
         let limit = left.map_or(self.probe_timeout, |left| left.clamp(PROBE_TIMEOUT_MIN, STATUS_TIMEOUT));
         let response = self.peers.view(address, limit).await;

@@ -115,7 +115,8 @@ impl ShardLog {
         let used = self.memory_bytes() + entries_memory(1, head.data.len() as u64);
         let has_room = self.store().is_some_and(|store| store.may_restore_head(used));
         let Some(mut names) = has_room.then(|| self.names.try_write()).flatten() else { return };
-        let (hash, position) = (hash_of(name.as_str()), self.changed());
+        let hash = hash_of(name.as_str());
+        let position = self.changed();
         let mut map = self.map(hash).write();
         if self.unpack(name, hash, &mut map, &mut names)
             && let Some(shard) = map.get_mut(hash, name.as_str())

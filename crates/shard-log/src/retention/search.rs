@@ -59,7 +59,8 @@ impl Search {
         if let Goal::Age(limits) = self.goal {
             let time_ms = limits.time_of(meta);
             if !limits.has_expired(time_ms) {
-                (self.left.end, self.found_ms) = (self.left.start, Some(time_ms));
+                self.left.end = self.left.start;
+                self.found_ms = Some(time_ms);
                 return;
             }
             self.expired_bytes += entries_memory(1, entry.data.len() as u64);

@@ -58,7 +58,8 @@ fn a_link_uses_the_lower_mtu_in_both_directions() {
     for (near, far, peer_mtu) in
         [(large, small, mtu(small)), (small, large, mtu(large)), (large, small, Some(300))]
     {
-        let (listener, (stream, accepted)) = (Listener::bind((far, 0).into()).unwrap(), tcp_sockets());
+        let listener = Listener::bind((far, 0).into()).unwrap();
+        let (stream, accepted) = tcp_sockets();
         let route =
             resolve_route(listener.address().unwrap(), Some(near), Some(106), peer_mtu, DEADLINE).unwrap();
         let logs = [(); 2].map(|()| export(LOG, DATA + WORDS, Access::Write));
@@ -153,7 +154,8 @@ fn a_listener_for_one_device_accepts_at_its_new_address_and_on_no_other_device()
 #[test]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 fn a_link_opens_although_the_last_connection_packet_is_lost() {
-    let ([near, far], (stream, accepted)) = (verbs_addresses(), tcp_sockets());
+    let [near, far] = verbs_addresses();
+    let (stream, accepted) = tcp_sockets();
     let listener = Listener::bind((far, 0).into()).unwrap();
     let route = verbs::route_with_tos(listener.address().unwrap(), Some(near), None, DEADLINE).unwrap();
     let logs = [(); 2].map(|()| export(LOG, 64, Access::Write));

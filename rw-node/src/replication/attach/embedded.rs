@@ -53,7 +53,8 @@ impl Attacher {
         let has_room = || self.reserve().and_then(|_link| self.reserve());
         let shortage = if welcome.verbs.is_empty() { None } else { has_room().err() };
         if let Some(why) = &shortage {
-            (welcome.verbs, welcome.no_verbs) = (Vec::new(), why.clone());
+            welcome.verbs = Vec::new();
+            welcome.no_verbs = why.clone();
         }
         let mut message = self.welcome_message(welcome);
         // The replica must not blame the fabric for a shortage.

@@ -70,7 +70,8 @@ fn t5_without_a_record_only_the_nodes_own_log_counts() {
 
 #[test]
 fn t5_a_majority_of_at_least_two_clocks_decides() {
-    let (same, other) = (vote(NOW + MINUTE), vote(NOW - DAY));
+    let same = vote(NOW + MINUTE);
+    let other = vote(NOW - DAY);
     for (votes, expected) in [
         (&[][..], Some(Unknown)),
         (&[Abstains, Abstains], Some(Unknown)),
@@ -91,7 +92,8 @@ fn t5_a_majority_of_at_least_two_clocks_decides() {
 
 #[test]
 fn t5_a_majority_overrules_a_steady_clock_but_not_the_operator() {
-    let (mut clock, others) = (started(), [vote(NOW - DAY); 2]);
+    let mut clock = started();
+    let others = [vote(NOW - DAY); 2];
     clock.count(&[others[0], Unreachable]);
     assert!(clock.time().is_ok());
     clock.count(&others);

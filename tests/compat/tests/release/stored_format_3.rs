@@ -55,7 +55,8 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         let upgrade = json(dir, &node, "upgrade-format");
         let [previous, format] = ["previous_format", "format"].map(|field| upgrade[field].as_u64().unwrap());
         assert!(previous < 3 && format >= 3, "{upgrade}");
-        let (client, shard) = (node.client(PATIENCE).await, shard("@new"));
+        let client = node.client(PATIENCE).await;
+        let shard = shard("@new");
         let (before, mut last) = (file_names(&node.data_dir()), None);
         let is_new = |file: &String| file.ends_with(".checkpoint") && !before.contains(file);
         eventually("a checkpoint has format 3", async || {

@@ -254,7 +254,8 @@ impl Failover {
             _ if choice.lossless => Event::SwitchedOver,
             _ => Event::FailedOver,
         };
-        let (pledge, voters) = (driver.attempt.pledge(), driver.voters());
+        let pledge = driver.attempt.pledge();
+        let voters = driver.voters();
         let mut list = List::of(&choice.members);
         list.permit = choice.annotations(pledge.epoch).election_permit.map(|permit| permit.epoch);
         let fallback = driver.attempt.previous_rw().is_some().then_some(driver);

@@ -115,12 +115,14 @@ impl State {
 
     /// The node's promotion is over.
     fn forget_epoch(&mut self, node: usize) {
-        (self.has_recorded[node], self.outvoted_ago[node]) = (false, None);
+        self.has_recorded[node] = false;
+        self.outvoted_ago[node] = None;
         self.elections.iter_mut().flatten().for_each(|earlier| earlier[node] = false);
     }
 
     fn release(&mut self, node: usize) {
-        (*self.holder(node), self.base.leases[node]) = (Holder::default(), 0);
+        *self.holder(node) = Holder::default();
+        self.base.leases[node] = 0;
         self.base.key.take_if(|holder| *holder == node);
     }
 }

@@ -36,7 +36,8 @@ pub(super) fn set_uploaded(object: &Path, unix_ms: u64) {
 
 /// Writes until the archive has `count` checkpoints, with several log objects before and after each.
 pub(super) async fn write_checkpoints(writer: &mut Writer, rw: &Node, archive: &Path, count: usize) {
-    let (began, mut objects_after) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut objects_after = 0;
     while objects_after < 3 {
         assert!(began.elapsed() < PATIENCE * count as u32, "no checkpoint is archived");
         objects_after += usize::from(archived_objects(archive, ".checkpoint").len() >= count);

@@ -36,7 +36,8 @@ async fn corrupt_truncated_and_missing_objects_are_found() {
         cluster.rw.until_archived(writer.end).await;
     }
     cluster.rw.kill();
-    let (log, checkpoints) = (archived_objects(&archive, ".log"), archived_objects(&archive, ".checkpoint"));
+    let log = archived_objects(&archive, ".log");
+    let checkpoints = archived_objects(&archive, ".checkpoint");
     let (code, report) = verify(&archive).await;
     assert_eq!((code, &report["checkpoints"]), (0, &checkpoints.len().into()), "{report}");
     assert_eq!(report["ranges"][0]["to_lsn"], writer.end.get());

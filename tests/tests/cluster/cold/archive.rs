@@ -81,7 +81,9 @@ impl Backup {
 
     /// Writes log that leaves no entries, until the archive has a checkpoint after the present.
     pub(super) async fn next_checkpoint(&self, rw: &Node) {
-        let (now, client, pad) = (archived(rw).await, rw.unrecorded_client().await, name("pad"));
+        let now = archived(rw).await;
+        let client = rw.unrecorded_client().await;
+        let pad = name("pad");
         eventually("a checkpoint is archived", async || {
             client.put(&pad, vec![0; 16_000].into()).await.unwrap();
             client.delete(&pad).await.unwrap();
@@ -168,7 +170,8 @@ async fn a_new_rw_with_other_boundaries_continues_the_history() {
     cluster.all_attached().await;
     fill(&cluster, 0..200).await;
     backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
-    let (middle, end) = (archived(&cluster.rw).await, cluster.rw.history_status().await.end);
+    let middle = archived(&cluster.rw).await;
+    let end = cluster.rw.history_status().await.end;
     let is_uploaded = || backup.files().iter().any(|file| name_of(file).to >= end);
     eventually("the files are archived", async || is_uploaded().then_some(())).await;
     hand_over(&cluster.client().await, "ro0").await;

@@ -36,7 +36,8 @@ async fn an_export_under_writes_is_a_snapshot_and_imports_into_little_memory() {
     fill(&source, 0..200).await;
     // This makes the shards' sizes estimates.
     let cuts = SHARDS.iter().fold(Commit::new(), |commit, shard| commit.truncate(&name(shard), seqno(33)));
-    let (lsn, mut end) = (committed(&source.unrecorded_client().await, cuts).await, 200);
+    let lsn = committed(&source.unrecorded_client().await, cuts).await;
+    let mut end = 200;
     let write = async |request| {
         if let Request::V1(Scan { .. }) = request {
             fill(&source, end..end + 30).await;

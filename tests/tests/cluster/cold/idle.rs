@@ -34,7 +34,8 @@ async fn extend(rw: &Node, streams: Range<u64>, seqno: u64) {
 
 /// Each kind of read takes its own pass, so that it finds most shards idle.
 async fn assert_streams(node: &Node, seqnos: Range<u64>) {
-    let (node, shards) = (node.direct().await, Vec::from_iter((0..STREAMS).map(stream)));
+    let node = node.direct().await;
+    let shards = Vec::from_iter((0..STREAMS).map(stream));
     let (head, mut metas) = (seqnos.end - 1, Vec::new());
     for shard in &shards {
         let scan = node.scan_with_meta(shard, seqno(0), 10, Strong, PATIENCE).await.unwrap();
@@ -97,8 +98,9 @@ async fn h11_idle_shards_are_served_after_a_crash_a_join_a_restore_and_retention
 #[tokio::test(flavor = "multi_thread")]
 async fn h1_neither_writes_nor_heads_in_use_read_a_file() {
     let cluster = Cluster::start(&TINY, &[]).await;
-    let (client, rw, [producer, shard]) =
-        (cluster.unrecorded_client().await, cluster.rw.direct().await, ["p", "t"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let rw = cluster.rw.direct().await;
+    let [producer, shard] = ["p", "t"].map(name);
     client.append_once(&producer, 0, &shard, "a".into()).await.unwrap();
     let used = [0, 1, 2, 3].map(stream);
     let read = async || {
@@ -137,7 +139,8 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
     cluster.rw.kill();
     files(&cluster.rw).iter().for_each(|file| fs::remove_file(file).unwrap());
     cluster.rw.start().await;
-    let (rw, lost) = (cluster.rw.direct().await, [stream(0)]);
+    let rw = cluster.rw.direct().await;
+    let lost = [stream(0)];
     let replica = Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     for error in
         [rw.head(&lost[0], Strong, PATIENCE).await.err(), rw.heads(&lost, Strong, PATIENCE).await.err()]
@@ -153,7 +156,8 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deletions() {
     let cluster = Cluster::start(&[("memory-quota", "64KiB")], &[]).await;
-    let (rw, mut shards) = (cluster.rw.direct().await, 0);
+    let rw = cluster.rw.direct().await;
+    let mut shards = 0;
     let error = loop {
         match append(&rw, stream(shards).as_str(), 0).await {
             Ok(()) => shards += 1,

@@ -38,7 +38,8 @@ async fn h4_cold_reads_that_hang_delay_nothing_else_on_their_connection() {
         .await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
-    let (rw, shard) = (cluster.rw.direct().await, name("a"));
+    let rw = cluster.rw.direct().await;
+    let shard = name("a");
     let cold = |deadline| rw.scan(&shard, seqno(0), 10, Strong, deadline);
     let others = async {
         for number in 300..320 {
@@ -81,7 +82,8 @@ async fn h6_a_write_keeps_waiting_if_another_thread_takes_its_room() {
     let flags = [("memory-quota", "128KiB"), ("session-threads", "8"), ("segment-bytes", "4MiB")];
     let cluster = Cluster::start(&flags, &[]).await;
     let write = async |client: u64| {
-        let (rw, shard) = (cluster.rw.direct().await, client.to_string());
+        let rw = cluster.rw.direct().await;
+        let shard = client.to_string();
         for number in 0..150 {
             if number % 2 == 0 {
                 append(&rw, &shard, number).await.unwrap();
@@ -103,7 +105,9 @@ async fn h6_a_write_keeps_waiting_if_another_thread_takes_its_room() {
 #[tokio::test(flavor = "multi_thread")]
 async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
     let cluster = Cluster::start(&TINY, &[]).await;
-    let (link, rw, mut next) = (block_history(&cluster.rw), cluster.rw.direct().await, 0);
+    let link = block_history(&cluster.rw);
+    let rw = cluster.rw.direct().await;
+    let mut next = 0;
     let error = loop {
         match append(&rw, "a", next).await {
             Ok(()) => next += 1,
@@ -141,7 +145,8 @@ async fn h6_an_ro_that_cannot_write_history_pauses_and_catches_up() {
 async fn in_log_format_3_heads_stay_in_memory_and_can_exhaust_the_quota() {
     let cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
     fill(&cluster, 0..100).await;
-    let (rw, mut shards) = (cluster.rw.direct().await, 0);
+    let rw = cluster.rw.direct().await;
+    let mut shards = 0;
     let error = loop {
         match append(&rw, &shards.to_string(), 0).await {
             Ok(()) => shards += 1,

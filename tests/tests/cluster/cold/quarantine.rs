@@ -49,7 +49,8 @@ async fn with_files() -> (Cluster, u64) {
 
 /// Writes until `node` has deleted all its present segments. It leaves no entries, so that no files are merged.
 async fn outrun_log(cluster: &Cluster, node: &Node) {
-    let (client, filler) = (cluster.unrecorded_client().await, name("filler"));
+    let client = cluster.unrecorded_client().await;
+    let filler = name("filler");
     let newest = node.files("wal").into_iter().max().unwrap();
     eventually("the log is deleted", async || {
         let (head, _) = client.append(&filler, vec![0; 10_000].into()).await.unwrap();

@@ -36,7 +36,9 @@ async fn scans_tails_and_watches_equal_those_of_a_node_that_evicts_nothing() {
     resident.set("memory-quota", "off").start().await;
     cluster.ros.push(resident);
     fill(&cluster, 0..800).await;
-    let (cold, hot, shard) = (cluster.rw.direct().await, cluster.ros[0].direct().await, name("b"));
+    let cold = cluster.rw.direct().await;
+    let hot = cluster.ros[0].direct().await;
+    let shard = name("b");
     assert_eq!(cold.truncate(&shard, seqno(33), PATIENCE).await.unwrap().removed, 33);
     for limit in [0, 1, 7, 100, 766, 767, 768, 100_000] {
         let tail = async |node: &Connection| {

@@ -63,7 +63,8 @@ async fn a3_a_truncate_frees_the_archive_and_each_node_follows_once_it_has_appli
     until(&ro, "it has files", |status| status.entries > 400).await;
     offloaded(&cluster.rw).await;
     ro.kill();
-    let (before, client) = (backup.files(), cluster.unrecorded_client().await);
+    let before = backup.files();
+    let client = cluster.unrecorded_client().await;
     for shard in SHARDS {
         client.truncate(&name(shard), seqno(110)).await.unwrap();
     }
@@ -126,7 +127,8 @@ async fn a5_the_history_outgrows_the_disk_and_is_not_brought_back_onto_it() {
             .set("ring-bytes", "1MiB")
     })
     .await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("large"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("large");
     let large = |seqno| {
         let mut bytes = vec![0; 100_000];
         fastrand::Rng::with_seed(seqno).fill(&mut bytes);

@@ -27,7 +27,8 @@ async fn a_node_of_the_computed_size_holds_the_shards_and_keeps_the_active_heads
     let [idle, memory, history_bytes, disk] = evaluate(["idle", "memory", "history", "disk"]);
     let cluster =
         Cluster::start(&[("memory-quota", &memory.to_string()), ("checkpoint-bytes", "1MiB")], &[]).await;
-    let (rw, mut random) = (cluster.rw.direct().await, fastrand::Rng::with_seed(1));
+    let rw = cluster.rw.direct().await;
+    let mut random = fastrand::Rng::with_seed(1);
     let names =
         Vec::from_iter((0..10_000).map(|_| name(&String::from_iter((0..20).map(|_| random.alphanumeric())))));
     let (shards, deleted) = names.split_at(8000);

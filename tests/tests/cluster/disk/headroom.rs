@@ -24,7 +24,9 @@ fn disk(dir: &Path, name: &str) -> Option<(SmallDisk, String)> {
 
 /// Appends incompressible entries to five shards under `prefix`, up to `bytes` in total. Returns how much was accepted.
 async fn append_until_refused(rw: &Node, prefix: &str, bytes: u64) -> u64 {
-    let (rw, mut random, mut written) = (rw.direct().await, fastrand::Rng::with_seed(bytes), 0);
+    let rw = rw.direct().await;
+    let mut random = fastrand::Rng::with_seed(bytes);
+    let mut written = 0;
     // The smaller entries use up the last of the space.
     for (size, attempts) in [(3000, u32::MAX), (0, 200)] {
         for _ in 0..attempts {
@@ -105,7 +107,8 @@ async fn w12_each_kind_of_removal_empties_disks_that_history_has_filled() {
             cluster.crash_rw().await;
             append_until_refused(&cluster.rw, "rest/", DISK_BYTES).await;
         }
-        let (client, full) = (cluster.unrecorded_client().await, cluster.rw.status().await.data_bytes);
+        let client = cluster.unrecorded_client().await;
+        let full = cluster.rw.status().await.data_bytes;
         match round {
             0 => _ = client.delete(&name("old/0")).await.unwrap(),
             1 => {
@@ -141,7 +144,8 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
         cluster.crash_rw().await;
         until_shown(&cluster.rw, ProblemKind::DiskFull).await;
     }
-    let (rw, shard) = (cluster.rw.direct().await, name("old/0"));
+    let rw = cluster.rw.direct().await;
+    let shard = name("old/0");
     let excuse = rw.commit(&Commit::new().truncate(&shard, seqno(1)).append(&shard, "more"), PATIENCE).await;
     assert_eq!(excuse, Err(ClientError::Refused(Error::DiskFull)));
     let deletion = (0..5).fold(Commit::new(), |commit, shard| commit.delete(&name(&format!("old/{shard}"))));
@@ -172,7 +176,8 @@ async fn w12_an_ro_receives_no_faster_than_it_frees_space() {
     let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
     fs::write(disk.path().join("ballast"), vec![0; 8 << 20]).unwrap();
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     for next in 0..400 {
         _ = client
             .commit(&Commit::new().append(&shard, vec![7; 15_000]).truncate(&shard, seqno(next)))

@@ -8,7 +8,8 @@ use crate::fixtures::embedded::{counts, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_background_replica_reads_from_nodes_until_it_can_attach() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let (writer, mut keep) = (cluster.rw.unrecorded_client().await, ReplicaOptions::default());
+    let writer = cluster.rw.unrecorded_client().await;
+    let mut keep = ReplicaOptions::default();
     keep.background = true;
     let applied = writer.with_commit("applied:1".parse::<headwater_client::CommitMode>().unwrap());
     applied.append(&shard("s"), "on".into()).await.unwrap();
@@ -26,7 +27,8 @@ async fn a_background_replica_reads_from_nodes_until_it_can_attach() {
 #[tokio::test(flavor = "multi_thread")]
 async fn offline_reads_use_the_last_state_only_while_no_node_responds() {
     let mut cluster = Cluster::start(&[], &[]).await;
-    let (writer, mut keep) = (cluster.rw.unrecorded_client().await, ReplicaOptions::default());
+    let writer = cluster.rw.unrecorded_client().await;
+    let mut keep = ReplicaOptions::default();
     (keep.offline_reads, keep.newest, keep.prefixes) = (true, Some(1), vec!["s".into()]);
     let (head, [name, other]) = (fill(&writer).await, ["s", "other"].map(shard));
     let (replica, plain) =

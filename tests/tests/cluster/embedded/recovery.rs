@@ -96,7 +96,8 @@ async fn m3_no_read_is_stale_behind_a_frozen_link() {
     for read_lease in [false, true] {
         let (cluster, proxy) = Cluster::start_behind_proxy(&[("embedded-read-leases", "on")]).await;
         let proxied = Options { nodes: vec![proxy.address().into()], ..cluster.rw.options() };
-        let (mut keep, writer) = (over(Choice::Tcp), cluster.rw.unrecorded_client().await);
+        let mut keep = over(Choice::Tcp);
+        let writer = cluster.rw.unrecorded_client().await;
         keep.read_lease = read_lease;
         let replica = Replica::open(proxied, keep).await.unwrap();
         until(&replica, "it is ready", |status| !read_lease || status.read_lease == ReadLeaseState::Held)

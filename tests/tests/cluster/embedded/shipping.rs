@@ -16,7 +16,8 @@ use crate::fixtures::embedded::{assert_local, over, peer, start};
 async fn m2_a_record_is_shipped_before_it_commits() {
     for replicas in [1, 4] {
         let cluster = Cluster::start(&[("lease", "60s")], &["tcp"]).await;
-        let (mut peer, writer) = (peer(&cluster.rw).await, cluster.rw.unrecorded_client().await);
+        let mut peer = peer(&cluster.rw).await;
+        let writer = cluster.rw.unrecorded_client().await;
         let writer = writer.with_commit("received 1".parse::<CommitMode>().unwrap());
         let (_, committed) = writer.append(&shard("s"), "first".into()).await.unwrap();
         let links = Vec::from_iter((0..replicas).map(|_| {

@@ -120,7 +120,8 @@ async fn f19_only_files_that_the_node_has_not_deleted_itself_are_missing() {
     let mut cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
     write(&cluster.rw, 0..ENTRIES, BYTES).await;
     cluster.ros[0].kill();
-    let (oldest, mut end) = (cluster.ros[0].files("wal").pop().unwrap(), ENTRIES);
+    let oldest = cluster.ros[0].files("wal").pop().unwrap();
+    let mut end = ENTRIES;
     let oldest = cluster.rw.data_dir().join(oldest.file_name().unwrap());
     eventually("the log that the RO needs is deleted", async || {
         write(&cluster.rw, end..end + 2, BYTES).await;

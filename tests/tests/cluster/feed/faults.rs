@@ -48,7 +48,8 @@ async fn o2_a_promotion_ends_only_the_feeds_that_passed_a_lost_change() {
 async fn o2_a_lagging_node_waits_for_a_position_and_serves_it_without_the_rw() {
     let (mut cluster, proxy) = Cluster::start_behind_proxy(&[]).await;
     cluster.add_ro_of(proxy.address(), "tcp").await;
-    let (rw, ro) = (cluster.rw.reader().await, cluster.ros[0].reader().await);
+    let rw = cluster.rw.reader().await;
+    let ro = cluster.ros[0].reader().await;
     proxy.set(Mode::Held);
     fill(&cluster, 0..4).await;
     let position = After(read(&rw, "", Beginning).await.remove(7).1);

@@ -16,7 +16,9 @@ async fn streams_on_a_lagging_ro_start_after_their_sessions_writes() {
     let proxy = Proxy::start(cluster.rw.address()).await;
     let mut ro = cluster.ro("ro", proxy.address(), "tcp");
     ro.start().await;
-    let (client, a, b) = (ro.reader().await, name("a"), name("b"));
+    let client = ro.reader().await;
+    let a = name("a");
+    let b = name("b");
     append_to(&client, &["a", "b"]).await;
     client.delete(&b).await.unwrap();
     let mut prefix = client.watch_prefix(PrefixCursor::new("b"));

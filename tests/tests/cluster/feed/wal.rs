@@ -49,8 +49,8 @@ async fn assert_gap(client: &Client, start: FeedStart) {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_short_lived_shards_reach_live_and_resumed_feeds_on_every_node() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp", "shm"]).await;
-    let (client, mut feeds) =
-        (cluster.unrecorded_client().await.with_commit(CommitMode::Flushed(2)), Vec::new());
+    let client = cluster.unrecorded_client().await.with_commit(CommitMode::Flushed(2));
+    let mut feeds = Vec::new();
     for node in cluster.nodes() {
         let mut feed = node.reader().await.feed("locks/", Now, Strong);
         feeds.push((next(&mut feed).await.unwrap().position, feed));
@@ -87,7 +87,8 @@ async fn o5_short_lived_shards_reach_live_and_resumed_feeds_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state() {
     let cluster = Cluster::start(&[("evict-above", "64KiB")], &[]).await;
-    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let client = cluster.unrecorded_client().await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
     ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
     for (round, part) in (0..5).flat_map(|round| (0..15).map(move |part| (round, part))) {
         let change = |commit: Commit, number: u64| {
@@ -112,7 +113,8 @@ async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state(
 #[tokio::test(flavor = "multi_thread")]
 async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
     let cluster = Cluster::start(&API, &[]).await;
-    let (client, [kept, cut]) = (cluster.unrecorded_client().await, ["s/kept", "s/cut"].map(name));
+    let client = cluster.unrecorded_client().await;
+    let [kept, cut] = ["s/kept", "s/cut"].map(name);
     let mut lsns = Vec::new();
     // These fill more than one batch.
     for _ in 0..20 {
@@ -129,7 +131,8 @@ async fn o1_a_feed_that_resumes_after_a_commit_delivers_no_more_of_it() {
     assert_eq!(Vec::from_iter(batch.changes.iter().map(FeedChange::lsn)), lsns[..batch.changes.len()]);
     let first = batch.position_after_commit(&batch.changes[0]);
     let line = cluster.rw.cli("feed s/ --limit 1").expect_json(0).await;
-    let (mut events, mut id) = (cluster.rw.http().await.stream("/feed?prefix=s/").await, None);
+    let mut events = cluster.rw.http().await.stream("/feed?prefix=s/").await;
+    let mut id = None;
     while id.as_ref().is_none_or(|id: &FeedPosition| id.lsn() < lsns[0]) {
         let event = events.next().await.unwrap();
         id = event.lines().find_map(|line| line.strip_prefix("id: ")?.parse().ok());
@@ -165,7 +168,8 @@ async fn o5_corrupt_log_is_a_gap_for_earlier_positions_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o5_an_ro_without_a_disk_serves_its_ring_buffer() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let client = cluster.unrecorded_client().await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
     ro.set("data-dir", "none").start().await;
     ro.attached().await;
     let start = AfterLsn(churn(&client, 0..1).await.1);

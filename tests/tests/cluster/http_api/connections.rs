@@ -42,7 +42,8 @@ async fn p2_foreign_origins_and_host_names_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
     let cluster = cluster(&[("connections-max", "20")], 0).await;
-    let (address, mut sessions) = (cluster.rw.http_address().await, Vec::new());
+    let address = cluster.rw.http_address().await;
+    let mut sessions = Vec::new();
     let refusal = loop {
         let mut http = Http::at(&address).await;
         match http.get("/shards").await {

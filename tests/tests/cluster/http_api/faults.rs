@@ -14,7 +14,8 @@ use super::*;
 async fn p3_an_unknown_outcome_differs_from_a_failure() {
     // From log format 4 on, the RO would wait for the next RW to resolve the write that is in flight.
     let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
-    let (mut rw, mut ro) = (cluster.rw.http().await, cluster.ros[0].http().await);
+    let mut rw = cluster.rw.http().await;
+    let mut ro = cluster.ros[0].http().await;
     // There is no second RO, so these fall back to the default mode after their deadlines.
     for http in [&mut rw, &mut ro] {
         http.call("POST /shards/b", "").await.ok();
@@ -44,7 +45,8 @@ async fn each_node_takes_writes_through_switchovers_on_one_connection() {
     let cluster = cluster(&[], 2).await;
     let (client, done, written) = (cluster.client().await, Cell::new(false), Cell::new(0));
     let writers = join_all(cluster.nodes().map(async |node| {
-        let (mut http, shard) = (node.http().await, node.name());
+        let mut http = node.http().await;
+        let shard = node.name();
         for seqno in (0..).take_while(|_| !done.get()) {
             // So that writes also arrive while there is no RW.
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -71,7 +73,8 @@ async fn each_node_takes_writes_through_switchovers_on_one_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
     let mut cluster = cluster(&[("deadline", "60s")], 1).await;
-    let (mut idle, mut writer) = (cluster.ros[0].http().await, cluster.ros[0].http().await);
+    let mut idle = cluster.ros[0].http().await;
+    let mut writer = cluster.ros[0].http().await;
     idle.call("POST /shards/a", "x").await.ok();
     let mut feed = cluster.ros[0].http().await.stream("/feed?since=now&prefix=b").await;
     feed.event("caught-up").await;
@@ -88,7 +91,8 @@ async fn a_shutdown_completes_a_forwarded_write_and_waits_for_no_idle_client() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_forwarded_to_a_silent_rw_that_was_replaced() {
     let cluster = cluster(&[], 2).await;
-    let (client, mut ros) = (cluster.client().await, join_all(cluster.ros.iter().map(Node::http)).await);
+    let client = cluster.client().await;
+    let mut ros = join_all(cluster.ros.iter().map(Node::http)).await;
     for http in &mut ros {
         http.call("POST /shards/a?commit=flushed:2", "").await.ok();
     }
@@ -138,7 +142,9 @@ async fn waiting_requests_follow_a_failover() {
     let mut cluster = cluster(&[("deadline", "10m")], 2).await;
     let (client, mut waiting) = (cluster.client().await, Vec::new());
     for ro in &cluster.ros {
-        let (mut read, write, once) = (ro.http().await, ro.http().await, ro.http().await);
+        let mut read = ro.http().await;
+        let write = ro.http().await;
+        let once = ro.http().await;
         let lsn = read.call("POST /shards/a?commit=flushed:2", "").await.ok()["lsn"].as_u64().unwrap();
         // Only the next epoch reaches this LSN.
         read.send(&format!("GET /shards/a?consistency=at-least:{}", lsn + 10_000), "").await;

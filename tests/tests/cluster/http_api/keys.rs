@@ -7,7 +7,8 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resent_write_gets_its_first_response_from_any_node() {
     let cluster = cluster(&[], 1).await;
-    let (mut rw, mut ro) = (cluster.rw.http().await, cluster.ros[0].http().await);
+    let mut rw = cluster.rw.http().await;
+    let mut ro = cluster.ros[0].http().await;
     let commit = json!({ "operations": [{ "op": "append", "shard": "a", "data": "4" }] }).to_string();
     let mut sent = Vec::new();
     for (key, (request, body, status)) in [

@@ -32,7 +32,8 @@ async fn paused_readers_are_refused_or_shed_and_service_continues() {
     }
     let (shard, from, consistency) = (name("log"), Seqno::ZERO, Consistency::Strong);
     let scan = Request::Scan { shard: shard.clone(), from, limit: ENTRIES, bytes_max: u32::MAX, consistency };
-    let (connection, mut readers) = (rw.direct().await, Vec::new());
+    let connection = rw.direct().await;
+    let mut readers = Vec::new();
     for round in 0..40 {
         readers.push(paused(&rw, scan.clone()).await);
         readers.push(paused(&rw, Request::Watch { shard: shard.clone(), from }).await);

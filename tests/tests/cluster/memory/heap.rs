@@ -17,7 +17,8 @@ async fn the_heap_does_not_keep_the_buffers_of_large_requests() {
     rw.set("entry-bytes-max", "12MiB").set("ring-bytes", "64MiB").set("segment-bytes", "64MiB");
     rw.set("session-threads", 2).start().await;
     assert_eq!(fill(&rw, "s", 1, 1).await, 1);
-    let (before, connection) = (heap_bytes(&rw), rw.direct().await);
+    let before = heap_bytes(&rw);
+    let connection = rw.direct().await;
     // The shard is not empty, so each write fails its comparison, and the node stores nothing.
     let data = Bytes::from(vec![7; 12 << 20]);
     for _ in 0..6 {

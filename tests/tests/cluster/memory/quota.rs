@@ -120,7 +120,8 @@ async fn uncommitted_writes_count() {
     ro.start().await;
     assert_eq!(fill(&rw, "first", 1, 1).await, 1);
     ro.pause();
-    let (connection, mut writes) = (rw.direct().await, JoinSet::new());
+    let connection = rw.direct().await;
+    let mut writes = JoinSet::new();
     for n in 0..8 {
         let (connection, data) = (connection.clone(), Bytes::from(vec![7; LARGE]));
         writes.spawn(

@@ -20,7 +20,8 @@ async fn caught_up(ro: &Node, rw: &Node) {
 async fn assert_too_small(ro: &Node) {
     until_shown(ro, ReplicaTooSmall).await;
     ro.logged("the data does not fit in memory; replication stopped").await;
-    let (connection, shard) = (ro.direct().await, name("s"));
+    let connection = ro.direct().await;
+    let shard = name("s");
     assert_rejected_as_behind(connection.head(&shard, Consistency::Strong, Duration::from_millis(100))).await;
     let (code, why) = http_get(&ro.http_address().await, "/readyz", "").await;
     assert!(code == 503 && why.contains("memory"), "{code} {why}");

@@ -53,7 +53,9 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
     rw.set("http-api", "on").set("pg-listen", "127.0.0.1:0").start().await;
     // In JSON, each of these bytes takes six.
     fill(&rw, "largest", BYTES, 1).await;
-    let (address, native, mut http) = (rw.http_address().await, rw.direct().await, rw.http().await);
+    let address = rw.http_address().await;
+    let native = rw.direct().await;
+    let mut http = rw.http().await;
     http.get("/shards").await.ok();
     let mut feed = rw.http().await.stream("/feed?prefix=none&follow=false").await;
     while feed.next().await.is_some() {}
@@ -103,7 +105,8 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
 
 /// Opens native and HTTP watches of the shard `log` that stop reading. The node may refuse some.
 async fn stall(node: &Node, pairs: usize) -> Vec<(TcpStream, Http)> {
-    let (address, mut stalled) = (node.http_address().await, Vec::new());
+    let address = node.http_address().await;
+    let mut stalled = Vec::new();
     for _ in 0..pairs {
         let native = paused(node, Request::Watch { shard: name("log"), from: Seqno::ZERO }).await;
         let mut http = Http::at(&address).await;

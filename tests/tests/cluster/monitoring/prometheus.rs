@@ -68,7 +68,8 @@ impl Prometheus {
     /// The query's result at each scrape since the server started.
     pub(super) async fn so_far(&self, query: &str) -> Vec<Series> {
         let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs_f64().to_string();
-        let (start, end) = (seconds(self.started), seconds(SystemTime::now()));
+        let start = seconds(self.started);
+        let end = seconds(SystemTime::now());
         self.series("query_range", &[("query", query), ("start", &start), ("end", &end), ("step", INTERVAL)])
             .await
     }

@@ -68,7 +68,8 @@ async fn an_event_source_that_is_opened_in_an_outage_delivers_the_pages_write() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_that_nginx_resends_takes_effect_once() {
     let (cluster, dir) = (Cluster::start(&API, &[]).await, tempfile::tempdir().unwrap());
-    let (node, lossy) = (cluster.rw.http_address().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let node = cluster.rw.http_address().await;
+    let lossy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (_nginx, port) = nginx(dir.path(), [&lossy.local_addr().unwrap().to_string(), &node, &node]).await;
     let mut http = Http::at(&format!("127.0.0.1:{port}")).await;
     http.send("PUT /shards/a | Host: localhost | If-None-Match: *", "!").await;

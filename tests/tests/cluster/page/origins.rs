@@ -56,7 +56,8 @@ struct Visitor {
 
 impl Visitor {
     async fn new(node: &Node, credentials: Option<String>) -> Visitor {
-        let (address, exchanges) = (node.http_address().await, Exchanges::default());
+        let address = node.http_address().await;
+        let exchanges = Exchanges::default();
         let record = exchanges.clone();
         let relay = Relay::serve(move |browser| relay(browser, address.clone(), record.clone())).await;
         Visitor { browser: Browser::open("about:blank"), relay, exchanges, credentials }
@@ -115,7 +116,8 @@ async fn a_foreign_page_cannot_use_cached_credentials() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_of_an_allowed_origin_reads_and_writes_with_credentials() {
-    let (dir, page) = (tempfile::tempdir().unwrap(), Relay::serve(empty_page).await);
+    let dir = tempfile::tempdir().unwrap();
+    let page = Relay::serve(empty_page).await;
     let (mut node, credentials) = with_user(dir.path(), "writer").await;
     node.kill();
     node.set("http-origins", format!("http://{}", page.address())).start().await;

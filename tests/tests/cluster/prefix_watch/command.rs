@@ -30,7 +30,8 @@ impl Watcher {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_resumes_from_its_cursor_file() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("p1"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("p1");
     client.append(&shard, "before".into()).await.unwrap();
     // As an earlier `--existing` leaves it if it reaches no node. It must not override this command's start.
     let file = cluster.dir.path().join("cursor.json");

@@ -117,7 +117,8 @@ async fn a_promotion_ends_only_the_watches_that_passed_a_lost_change() {
 async fn e6_a_cursor_does_not_resume_after_a_rollback_that_repeats_its_lsns() {
     let mut cluster = Cluster::start(&[("entry-bytes-max", "1MiB"), ("ring-bytes", "4MiB")], &[]).await;
     cluster.history().waive("the test rolls the log back");
-    let (client, backup) = (cluster.unrecorded_client().await, cluster.dir.path().join("backup"));
+    let client = cluster.unrecorded_client().await;
+    let backup = cluster.dir.path().join("backup");
     committed(&client, (0..1000).fold(Commit::new(), |commit, _| commit.append(&name("z"), "x"))).await;
     cluster.rw.kill();
     headwater_harness::files::copy_all(&cluster.rw.data_dir(), &backup).unwrap();

@@ -92,7 +92,8 @@ async fn while_the_network_drops_roce_an_ro_and_an_embedded_replica_use_tcp() {
     let diagnosis = Diagnosis::start(&cluster, &host);
     application.ready().await;
     load.application_readers(&application, 1);
-    let (rw, ro) = (&cluster.rw, &cluster.ros[0]);
+    let rw = &cluster.rw;
+    let ro = &cluster.ros[0];
     let embedded_is_by = |transport: &'static str| {
         move |report: &NodeReport| {
             report.embedded.iter().flat_map(|all| &all.replicas).map(|it| &it.transport).eq([transport])

@@ -30,7 +30,8 @@ async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
     first.promote(&Promotion::default()).await.unwrap();
     let commit =
         SHARDS.iter().fold(Commit::new(), |commit, shard| commit.append(&name(shard), data(shard, 150)));
-    let (lsn, rw) = (committed(&cluster.unrecorded_client().await, commit).await, &cluster.ros[0]);
+    let lsn = committed(&cluster.unrecorded_client().await, commit).await;
+    let rw = &cluster.ros[0];
     pass(rw).await;
     assert_serves(rw, 1..151).await;
     rw.until_archived(lsn).await;
@@ -55,7 +56,8 @@ async fn t1_policies_survive_a_failover_and_a_restore_which_can_pause_them() {
 async fn a_policy_ends_a_full_memory_quota() {
     let flags = [TINY[0], FREQUENT_RETENTION, ("evict-above", "off"), ("commit", "applied:1")];
     let cluster = Cluster::start_of_equals(&flags, &["tcp"]).await;
-    let (client, shard) = (cluster.unrecorded_client().await, name("s"));
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
     for bytes in [16_000, 1000, 0] {
         let error = loop {
             if let Err(error) = client.append(&shard, vec![0; bytes].into()).await {

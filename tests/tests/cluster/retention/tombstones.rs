@@ -102,7 +102,8 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
         client.delete(&name(shard)).await.unwrap();
         expired(&client, shard).await;
     }
-    let (segment, mut end) = (cluster.rw.files("wal").pop().unwrap(), 0);
+    let segment = cluster.rw.files("wal").pop().unwrap();
+    let mut end = 0;
     eventually("the absent RO's log is deleted", async || {
         fill(&cluster, end..end + 4).await;
         end += 4;
@@ -124,7 +125,8 @@ async fn t6_no_node_returns_an_earlier_entry_of_a_reused_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn t7_what_has_missed_a_deletion_fails_but_only_under_its_policy() {
     let cluster = Cluster::start(&[FREQUENT_RETENTION, PG_LISTEN], &[]).await;
-    let (client, mut ro) = (cluster.unrecorded_client().await, cluster.ro("ro", cluster.rw.address(), "tcp"));
+    let client = cluster.unrecorded_client().await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
     ro.set(STATE_ONLY.0, STATE_ONLY.1).start().await;
     set(&client, policy("orders/")).await;
     set(&client, expiring("")).await;
@@ -181,7 +183,8 @@ async fn event(watch: &mut PrefixWatch) -> String {
 async fn t7_a_prefix_watch_follows_a_reused_name_if_it_has_seen_the_deletion() {
     let cluster = Cluster::start(&[FREQUENT_RETENTION], &[]).await;
     let client = cluster.unrecorded_client().await;
-    let (mut watch, mut cursors) = (client.watch_prefix(PrefixCursor::new("s/")), Vec::new());
+    let mut watch = client.watch_prefix(PrefixCursor::new("s/"));
+    let mut cursors = Vec::new();
     for shard in ["s/1", "s/2"] {
         write(&client, shard, "old", 1).await;
         assert_eq!(event(&mut watch).await, format!("{shard} 0 old"));

@@ -28,7 +28,8 @@ impl Site {
     async fn start(lease: &str, election_timeout: &str) -> Site {
         let files = Files::new();
         let ann = files.trusting().user("ann", &files.add_user("ann", "admin", "a/"));
-        let (mut cluster, mut proxies) = (Cluster::stopped(&["tcp", "tcp"]), Vec::new());
+        let mut cluster = Cluster::stopped(&["tcp", "tcp"]);
+        let mut proxies = Vec::new();
         cluster.set_all(&files.flags().each_ref().map(|(flag, path)| (*flag, &**path)));
         for node in cluster
             .set_all(&[("commit", "flushed:1"), ("lease", lease), ("election-timeout", election_timeout)])
@@ -60,7 +61,8 @@ async fn problems(client: &Client) -> Vec<Problem> {
 
 /// A load balancer that picks the next node for each connection.
 async fn round_robin(nodes: impl Iterator<Item = &Node>) -> Relay {
-    let (targets, turn) = (Vec::from_iter(nodes.map(|node| node.address().to_owned())), AtomicUsize::new(0));
+    let targets = Vec::from_iter(nodes.map(|node| node.address().to_owned()));
+    let turn = AtomicUsize::new(0);
     Relay::serve(move |mut client| {
         let node = TcpStream::connect(targets[turn.fetch_add(1, Ordering::Relaxed) % targets.len()].clone());
         async move { copy_bidirectional(&mut client, &mut node.await?).await.map(drop) }
@@ -76,7 +78,9 @@ async fn writes(node: &Node) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
     let site = Site::start("10s", "20s").await;
-    let (rw, ro, name) = (&site.cluster.rw, &site.cluster.ros[0], shard("a/s"));
+    let rw = &site.cluster.rw;
+    let ro = &site.cluster.ros[0];
+    let name = shard("a/s");
     site.block(Block::Cut);
     let client = connect(site.options(ro.address())).await;
 
@@ -104,9 +108,11 @@ async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
         let produced = client.append_once(&shard("a/producer"), 0, &name, "4".into()).await.unwrap();
         assert_eq!((produced.seqno, produced.repeated), (seqno(4), is_repeated));
     }
-    let (id, write) = (RequestId::Generated(7), ShardWrite::new(&name, Action::Append("5".into())));
+    let id = RequestId::Generated(7);
+    let write = ShardWrite::new(&name, Action::Append("5".into()));
     let mut retry = Attempt::first(id.clone());
-    (retry.since, retry.is_retry) = (Some(client.position()), true);
+    retry.since = Some(client.position());
+    retry.is_retry = true;
     let (_, is_repeated) = client.with_id(Some(id)).write_shard(&write).await.unwrap();
     assert!(!is_repeated);
     let retry = Request::WithId(Box::new((retry, Request::WriteShard { write, mode: None })));
@@ -123,8 +129,8 @@ async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
         })
         .await;
         for (in_order, to) in [(true, None), (false, None), (true, Some("ro1".into()))] {
-            let (operator, promotion) =
-                (operator.clone(), Promotion { in_order, to, ..Promotion::default() });
+            let operator = operator.clone();
+            let promotion = Promotion { in_order, to, ..Promotion::default() };
             promotions.push(async move { operator.promote(&promotion).await.unwrap_err().to_string() });
         }
     }
@@ -189,7 +195,8 @@ async fn the_rw_checks_forwarded_writes_against_its_own_users_and_the_status_nam
     let files = Files::new();
     let users = ["removed", "narrowed", "demoted", "kept"]
         .map(|user| (user, files.add_user(user, "writer", &format!("{user}/"))));
-    let (mut cluster, outdated) = (Cluster::stopped(&["tcp"]), files.path("outdated.toml"));
+    let mut cluster = Cluster::stopped(&["tcp"]);
+    let outdated = files.path("outdated.toml");
     fs::copy(files.path("users.toml"), &outdated).unwrap();
     cluster.set_all(&files.flags().each_ref().map(|(flag, path)| (*flag, &**path)));
     cluster.set_all(&API).set_all(&[PG_LISTEN, ("pg-forward-writes", "on"), ("lease", "10s")]);
@@ -197,7 +204,8 @@ async fn the_rw_checks_forwarded_writes_against_its_own_users_and_the_status_nam
     cluster.rw.set("advertise", proxy.address());
     cluster.ros[0].set("users", outdated.display()).join(proxy.address());
     cluster.start_all().await;
-    let (ro, operator) = (&cluster.ros[0], cluster.unrecorded_client().await);
+    let ro = &cluster.ros[0];
+    let operator = cluster.unrecorded_client().await;
     eventually("there is no problem", async || problems(&operator).await.is_empty().then_some(())).await;
 
     files.user(&["removed", "--remove"]);
@@ -226,7 +234,8 @@ async fn the_rw_checks_forwarded_writes_against_its_own_users_and_the_status_nam
 
     proxy.block(std::process::id(), Block::Cut);
     for (user, secret) in &users {
-        let (name, is_allowed) = (format!("{user}/s"), *user == "kept");
+        let name = format!("{user}/s");
+        let is_allowed = *user == "kept";
         let insert = format!("INSERT INTO consensus VALUES ('{name}', 0, '')");
         let inserted = sql(ro, user, secret).await.unwrap().batch_execute(&insert).await;
         let state = inserted.err().map(|error| error.code().unwrap().code().to_owned());

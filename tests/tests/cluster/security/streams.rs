@@ -20,7 +20,8 @@ async fn an_event_stream_ends_when_its_user_is_removed_or_gets_another_secret() 
     let users = ["removed", "rotated", "kept"].map(|user| (user, files.user(&[user, "--role", "reader"])));
     let mut node = files.rw();
     node.start().await;
-    let (http, mut streams) = (node.http_address().await, Vec::new());
+    let http = node.http_address().await;
+    let mut streams = Vec::new();
     for (user, secret) in &users {
         let mut events = subscribe(&http, user, secret).await;
         assert!(has_event(&mut events).await, "{user}");

@@ -33,7 +33,8 @@ async fn r9_a_large_commit_delays_only_the_reads_of_its_own_shards() {
     let disk = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
     cluster.rw.set("shard-slots", 1).set("page-slots", 1);
     let proxy = start_behind_proxy(&mut cluster).await;
-    let (writer, ro) = (cluster.rw.unrecorded_client().await, &cluster.ros[0]);
+    let writer = cluster.rw.unrecorded_client().await;
+    let ro = &cluster.ros[0];
     let before = append_to(&writer, &["quiet", "other"]).await;
     assert_eq!(head(ro, "quiet", Strong).await, Some(0));
 

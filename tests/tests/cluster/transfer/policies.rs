@@ -65,7 +65,8 @@ async fn an_import_skips_those_that_an_earlier_release_exported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_warns_if_one_limits_its_shards() {
     let cluster = Cluster::start(&[], &[]).await;
-    let (client, dir) = (cluster.rw.unrecorded_client().await, cluster.dir.path());
+    let client = cluster.rw.unrecorded_client().await;
+    let dir = cluster.dir.path();
     committed(&client, pairs(&["@pg/s.t/a", "a", "b"])).await;
     succeed(&cluster, dir, &["export", "out"]);
     client.set_retention(&RetentionPolicy::new("").with_max_entries(9)).await.unwrap();

@@ -13,7 +13,8 @@ async fn v3_a_strong_read_waits_for_a_lagging_ro_or_leaves_it() {
     cluster.add_ro_of(proxy.address(), "tcp").await;
     // The first of the link's two connections carries the log.
     let log = proxy.accepted() - 2;
-    let (any, ro) = (cluster.ros[0].unrecorded_client().await, cluster.ros[0].reader().await);
+    let any = cluster.ros[0].unrecorded_client().await;
+    let ro = cluster.ros[0].reader().await;
     let (view, moving) = (Entries::default().open(&ro).await, Entries::default().open(&any).await);
     let (map, moving_map) = (ro.head_map("v/").await.unwrap(), any.head_map("v/").await.unwrap());
     proxy.set(Mode::HeldFromUpstream(log));
@@ -38,7 +39,8 @@ async fn v3_a_strong_read_waits_for_a_lagging_ro_or_leaves_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn v5_lost_writes_rebuild_a_view_and_fail_a_commit_that_depends_on_them() {
     let mut cluster = Cluster::start_of_equals(&[], &["tcp"]).await;
-    let (client, state) = (cluster.rw.unrecorded_client().await, Entries::default());
+    let client = cluster.rw.unrecorded_client().await;
+    let state = Entries::default();
     write(&client.with_commit(CommitMode::Flushed(1)), "v/kept").await;
     let (view, map) = (state.open(&client).await, client.head_map("v/").await.unwrap());
     cluster.ros[0].kill();

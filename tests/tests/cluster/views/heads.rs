@@ -11,8 +11,8 @@ use crate::fixtures::views::{Entries, list};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_map_starts_from_many_large_and_evicted_heads() {
     let cluster = Cluster::start(&[("memory-quota", "2MiB")], &[]).await;
-    let (client, names) =
-        (cluster.rw.reader().await, Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}")))));
+    let client = cluster.rw.reader().await;
+    let names = Vec::from_iter((0..2500).map(|n| name(&format!("v/{n:04}"))));
     for (number, names) in names.chunks(5).enumerate() {
         let data = |index| vec![number as u8; if index == 0 { 6000 } else { 900 }];
         let commit = names
@@ -37,7 +37,8 @@ async fn a_map_starts_from_many_large_and_evicted_heads() {
 #[tokio::test(flavor = "multi_thread")]
 async fn constant_truncates_starve_no_view_and_split_no_commit() {
     let cluster = Cluster::start(&[STATE_ONLY, ("fsync", "off")], &["shm"]).await;
-    let (client, is_done) = (cluster.ros[0].reader().await, Cell::new(false));
+    let client = cluster.ros[0].reader().await;
+    let is_done = Cell::new(false);
     let replace = async |number| {
         let commit =
             [("v/large", 10_000), ("v/small", 1)].iter().fold(Commit::new(), |commit, (shard, bytes)| {

@@ -48,7 +48,8 @@ async fn v5_a_new_link_does_not_confirm_a_view_from_before_a_rollback() {
     snapshot_all(&cluster.rw.data_dir(), backup.path()).unwrap();
     cluster.rw.start().await;
     let replica = Replica::open(cluster.rw.options(), over(Choice::Shm)).await.unwrap();
-    let (client, barrier) = (cluster.rw.reader().await, replica.local_barrier("v/").unwrap());
+    let client = cluster.rw.reader().await;
+    let barrier = replica.local_barrier("v/").unwrap();
     let view = replica.open_view("v/", Entries::default()).await.unwrap();
     let lost = write(&client, "v/lost").await;
     until_local(&view).await;

@@ -60,7 +60,8 @@ impl<'a> Run<'a> {
         counts: &'a mut Counts,
     ) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let (rw, ro) = (cluster.rw.pg_address().await, cluster.ros[0].pg_address().await);
+        let rw = cluster.rw.pg_address().await;
+        let ro = cluster.ros[0].pg_address().await;
         let database = if seed.is_multiple_of(2) { SHARED } else { "created" };
         if database != SHARED {
             Connection::open(&rw, SHARED).await.run("CREATE DATABASE created").await;

@@ -126,7 +126,8 @@ impl<S: Service> Session<S> {
     /// as a run of heads. Returns whether there were any.
     #[inline]
     fn take_reads(&mut self, at: Instant) -> bool {
-        let (frames, room) = (self.input.frames(), self.room_for_reads());
+        let frames = self.input.frames();
+        let room = self.room_for_reads();
         if room == 0 {
             return false;
         }

@@ -21,7 +21,8 @@ fn commit(log: &ShardLog, shards: &[ShardName], round: u64) {
 
 #[test]
 fn r7_a_read_of_few_shards_takes_no_lock_that_all_reads_share() {
-    let (log, shards) = (ShardLog::new(), names(4));
+    let log = ShardLog::new();
+    let shards = names(4);
     commit(&log, &shards[..3], 0);
     let (sender, receiver) = std::sync::mpsc::channel();
     thread::scope(|scope| {
@@ -38,7 +39,9 @@ fn r7_a_read_of_few_shards_takes_no_lock_that_all_reads_share() {
 #[test]
 fn r7_heads_show_one_lsn_beside_commits_that_lock_or_fence() {
     for written in [8, 300] {
-        let (log, shards, is_done) = (ShardLog::new(), names(written), AtomicBool::new(false));
+        let log = ShardLog::new();
+        let shards = names(written);
+        let is_done = AtomicBool::new(false);
         commit(&log, &shards, 0);
         let read = [shards[0].clone(), shards[written - 1].clone(), shards[0].clone()];
         thread::scope(|scope| {

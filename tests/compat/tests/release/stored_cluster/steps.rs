@@ -110,7 +110,9 @@ pub(super) async fn assert_contents(dir: &Path, node: &Node, listed: fn(&str) ->
 }
 
 pub(super) fn assert_tombstones(dir: &Path, node: &Node) {
-    let (prefix, after, consistency) = (String::new(), String::new(), Consistency::Strong);
+    let prefix = String::new();
+    let after = String::new();
+    let consistency = Consistency::Strong;
     let list = Request::List { prefix, after, limit: 10_000, with_deleted: true, consistency };
     let Response::List { shards, more: false, .. } = call(node, 60_000, list) else {
         panic!("not a complete listing")

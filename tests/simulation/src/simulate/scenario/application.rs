@@ -49,7 +49,8 @@ impl Cluster {
         keep.newest = (Rng::with_seed(seed).u32(..3) == 0).then_some(6);
         let mut node = Node::elsewhere(&format!("{}:7600", kernel::address_of(APPLICATION)));
         load.application_readers(node.record_in(load.history()), seed);
-        let (process, turn) = (spawn(&self.site, &node, &keep), seed / LINKS.len() as u64);
+        let process = spawn(&self.site, &node, &keep);
+        let turn = seed / LINKS.len() as u64;
         self.application =
             Some(Application { node, keep, process, turn, is_killed: false, frozen: None, sampled: 0 });
         self.recover_application(load).await
@@ -113,8 +114,8 @@ impl Cluster {
             resume_with_reads(&connection, load, || kernel::set_paused(application.process, false)).await;
         }
         if std::mem::take(&mut application.is_killed) {
-            (application.process, application.sampled) =
-                (spawn(&self.site, &application.node, &application.keep), 0);
+            application.process = spawn(&self.site, &application.node, &application.keep);
+            application.sampled = 0;
         }
         let status = until_local(&application.node, load).await?;
         let link =

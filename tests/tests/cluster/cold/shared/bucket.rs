@@ -35,7 +35,8 @@ fn fail_reads(proxy: &S3Proxy, fault: S3Fault) -> Arc<AtomicUsize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_rw() {
     let server = S3::start().await;
-    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let backup = Backup::in_bucket(&server);
+    let proxy = S3Proxy::start(&server).await;
     let mut cluster = start(&backup, |rw| rw.use_s3(server.address()).set("log-keep-bytes", "128KiB")).await;
     let end = age(&cluster).await;
     offloaded(&cluster.rw).await;
@@ -83,7 +84,8 @@ async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_
 #[tokio::test(flavor = "multi_thread")]
 async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
     let server = S3::start().await;
-    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let backup = Backup::in_bucket(&server);
+    let proxy = S3Proxy::start(&server).await;
     let mut cluster = start(&backup, |rw| rw.use_s3(proxy.address()).unset("offload-above")).await;
     fill(&cluster, 0..200).await;
     until(&cluster.rw, "it has files", |status| status.files > 1).await;
@@ -115,16 +117,19 @@ async fn a9_an_unreadable_object_holds_up_only_its_own_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
     let server = S3::start().await;
-    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let backup = Backup::in_bucket(&server);
+    let proxy = S3Proxy::start(&server).await;
     let mut cluster = start(&backup, |rw| rw.use_s3(proxy.address()).set_variable("AWS_TIMEOUT", "1h")).await;
     let ro = join(&cluster, &backup, |ro| ro.use_s3(server.address())).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
     // Unlike scans, the feed leaves nothing in the cache.
     assert_filled(&read(&cluster.rw.reader().await, "", Beginning).await, 0..200);
-    let (hung, mut waiting) = (fail_reads(&proxy, S3Fault::NoResponse), JoinSet::new());
+    let hung = fail_reads(&proxy, S3Fault::NoResponse);
+    let mut waiting = JoinSet::new();
     for _ in 0..10 {
-        let (connection, client) = (cluster.rw.direct().await, cluster.rw.reader().await);
+        let connection = cluster.rw.direct().await;
+        let client = cluster.rw.reader().await;
         waiting.spawn(async move { drop(connection.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await) });
         waiting.spawn(async move { drop(read(&client, "", Beginning).await) });
     }
@@ -156,7 +161,8 @@ async fn a6_a_hung_bucket_delays_only_the_reads_that_need_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a6_after_a_timeout_only_probes_wait_for_the_bucket() {
     let server = S3::start().await;
-    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let backup = Backup::in_bucket(&server);
+    let proxy = S3Proxy::start(&server).await;
     let cluster = start(&backup, |rw| rw.use_s3(proxy.address()).set_variable("AWS_TIMEOUT", "3s")).await;
     fill(&cluster, 0..200).await;
     offloaded(&cluster.rw).await;
@@ -171,8 +177,10 @@ async fn a6_after_a_timeout_only_probes_wait_for_the_bucket() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a8_an_unanswered_request_fails_no_read_and_renewed_credentials_take_effect() {
-    let (server, file) = (S3::start().await, tempfile::NamedTempFile::new().unwrap());
-    let (backup, proxy) = (Backup::in_bucket(&server), S3Proxy::start(&server).await);
+    let server = S3::start().await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let backup = Backup::in_bucket(&server);
+    let proxy = S3Proxy::start(&server).await;
     let [(id_name, id), (secret_name, secret), ..] = S3::variables(server.address());
     let renew = |secret: &str| {
         fs::write(file.path(), format!("[default]\n{id_name}={id}\n{secret_name}={secret}\n")).unwrap()

@@ -143,7 +143,8 @@ async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file()
     cluster.rw.kill();
     corrupt_first_file(&cluster.rw);
     cluster.rw.start().await;
-    let (shard, writer) = (name("a"), cluster.unrecorded_client().await);
+    let shard = name("a");
+    let writer = cluster.unrecorded_client().await;
     let embedded = Replica::open(cluster.rw.options(), Default::default()).await.unwrap();
     let mut ro = cluster.ro("diskless", cluster.rw.address(), "tcp");
     ro.set("data-dir", "none").start().await;
@@ -252,7 +253,8 @@ async fn salvages(damage: fn(&Path), code: i32, is_shared: bool) {
     again.start().await;
     assert_matches(&again, &report, 260).await;
 
-    let (writer, kept) = (cluster.unrecorded_client().await, first_kept(&report, "a"));
+    let writer = cluster.unrecorded_client().await;
+    let kept = first_kept(&report, "a");
     for shard in SHARDS {
         writer.truncate(&name(shard), seqno(first_kept(&report, shard))).await.unwrap();
     }

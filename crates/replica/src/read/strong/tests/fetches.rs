@@ -161,7 +161,8 @@ fn a_read_with_its_own_rdma_read_needs_the_applied_timestamp_and_the_epoch_lease
 #[tokio::test]
 async fn a_read_locks_the_queue_once_and_its_fetch_twice() {
     let pair = Pair::over(Transport::Tcp, LAYOUT);
-    let (query, locks) = (head("a"), || pair.upstream().queue.locks.swap(0, Ordering::SeqCst));
+    let query = head("a");
+    let locks = || pair.upstream().queue.locks.swap(0, Ordering::SeqCst);
     pair.fetching(async {
         // The first read also sets the timer.
         pair.strong(&query, pair.now()).await;
@@ -175,14 +176,16 @@ async fn a_read_locks_the_queue_once_and_its_fetch_twice() {
 #[tokio::test]
 async fn a_read_that_moves_to_another_task_is_woken_there_and_a_dropped_one_is_forgotten() {
     let pair = Pair::over(Transport::Tcp, LAYOUT);
-    let (state, now) = (pair.state.clone(), pair.now());
+    let state = pair.state.clone();
+    let now = pair.now();
     let read = move || {
         let state = state.clone();
         Box::pin(async move {
             state.strong(&head("a"), now, Instant::now() + Duration::from_secs(600)).await.unwrap()
         })
     };
-    let (mut dropped, mut moved) = (read(), read());
+    let mut dropped = read();
+    let mut moved = read();
     assert!(
         settle(&mut dropped.as_mut()).await.is_pending() && settle(&mut moved.as_mut()).await.is_pending()
     );
@@ -198,13 +201,15 @@ async fn r9_a_waiting_read_is_served_once_the_index_shows_its_shard_unchanged() 
     pair.written("a", 3);
     let end = 1 << 20;
     let change = pair.append("b", 0, end);
-    let (unrelated, changed) = (head("a"), head("b"));
+    let unrelated = head("a");
+    let changed = head("b");
     pair.fetching(async {
         let mut unrelated = pin!(pair.strong(&unrelated, pair.now()));
         let mut changed = pin!(pair.strong(&changed, pair.now()));
         assert!(settle(&mut unrelated).await.is_pending() && settle(&mut changed).await.is_pending());
         let record = headwater_wal::AnyRecord::V1(headwater_wal::Record::Change(change.clone()));
-        let (start, epoch) = (Lsn::new(40), Epoch::new(1));
+        let start = Lsn::new(40);
+        let epoch = Epoch::new(1);
         let received =
             headwater_wal::Received { record, start, end: Lsn::new(end), epoch, chain: 0, time_ms: 0 };
         pair.upstream().pipeline.unapplied.cover(start, &[received].into());
