@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use headwater_protocol::Lsn;
-use headwater_protocol::internal::{Author, Hop};
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::internal::{Author, Hop, WriteAttempt};
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::v2::{self, Request, RequestFrame, Response};
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ const WITHOUT_ID: u64 = u64::MAX;
 pub(crate) struct Call {
     id: Option<RequestId>,
     is_retry: bool,
-    /// [`Attempt::since`] of the latest attempt, or [`WITHOUT_ID`].
+    /// [`WriteAttempt::since`] of the latest attempt, or [`WITHOUT_ID`].
     since: AtomicU64,
 }
 
@@ -41,7 +41,7 @@ impl Call {
 pub(crate) struct Identified<'a> {
     call: &'a Call,
     request: Request,
-    attempt: Option<Attempt>,
+    attempt: Option<WriteAttempt>,
     hop: Option<Hop>,
 }
 
@@ -89,7 +89,7 @@ impl Message for Identified<'_> {
         let end = link.log_end(self.hop == Some(Hop::ToAnyNode), successor, expires).await?.get();
         let lowest = if *is_retry { end.min(since.load(Relaxed)) } else { end };
         since.store(lowest, Relaxed);
-        let attempt = self.attempt.insert(Attempt::first(id.clone()));
+        let attempt = self.attempt.insert(WriteAttempt::first(id.clone()));
         (attempt.since, attempt.is_retry) = (Some(Lsn::new(lowest)), *is_retry);
         Ok(())
     }

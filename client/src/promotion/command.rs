@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use headwater_failover::promotion::{Attempt, Contention, Mode, RESTART_GRACE, Refusal, Request, Survey};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Contention, Mode, RESTART_GRACE, Refusal, Request, Survey};
 use headwater_protocol::Epoch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -68,7 +69,7 @@ pub async fn run_promotion(
 
 impl<P: ControlPlane> Command<'_, P> {
     async fn attempt(&mut self, id: Uuid) -> Result<(PromotionReport, String), Failure> {
-        let attempt = Attempt::plan(self.context.request, self.quiet_survey().await?, id)?;
+        let attempt = PromotionAttempt::plan(self.context.request, self.quiet_survey().await?, id)?;
         Steps::new(&mut self.context, attempt).run().await
     }
 

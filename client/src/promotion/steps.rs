@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join_all, select_all};
 use futures_util::stream::FuturesUnordered;
-use headwater_failover::promotion::{Attempt, Choice, Mode, Promise, Refusal, Request};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::ErrorKind;
 use headwater_protocol::formats::WithFormats;
@@ -52,7 +53,7 @@ pub(super) struct Context<'a, P> {
 
 pub(super) struct Steps<'c, 'a, P> {
     context: &'c mut Context<'a, P>,
-    attempt: Attempt,
+    attempt: PromotionAttempt,
     voters: Vec<NodeView>,
     promises: Vec<Promise>,
     /// The voters that were asked and did not promise, and why.
@@ -60,7 +61,7 @@ pub(super) struct Steps<'c, 'a, P> {
 }
 
 impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
-    pub(super) fn new(context: &'c mut Context<'a, P>, attempt: Attempt) -> Self {
+    pub(super) fn new(context: &'c mut Context<'a, P>, attempt: PromotionAttempt) -> Self {
         let voters = attempt.voters().cloned().collect();
         Steps { context, attempt, voters, promises: Vec::new(), failures: Vec::new() }
     }
@@ -144,7 +145,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         Ok((self.appoint().await?, Some(cause)))
     }
 
-    /// Requests the missing promises. `Attempt::promise_timeout` decides how long to wait for slow voters.
+    /// Requests the missing promises. `PromotionAttempt::promise_timeout` decides how long to wait for slow voters.
     async fn collect_promises(&mut self) -> Result<(), Refusal> {
         let (mut pending, mut requests) = (Vec::new(), FuturesUnordered::new());
         let (plane, attempt) = (self.context.plane, &self.attempt);
@@ -317,7 +318,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
 /// Returns the voter's promise, or why it gave none. Fails if the voter belongs to another attempt (F5).
 async fn request_promise(
     plane: &impl ControlPlane,
-    attempt: &Attempt,
+    attempt: &PromotionAttempt,
     voter: &NodeView,
 ) -> Result<Result<Promise, String>, Refusal> {
     let error =

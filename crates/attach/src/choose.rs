@@ -80,7 +80,8 @@ pub fn attach_to_rw(
     tos: Option<u8>,
     standby: Option<StandbyLink>,
 ) -> Result<WithFormats<Attached>, AttachError> {
-    let mut attempt = Attempt { peer, position: position.into(), tos, why: Vec::new(), better: Vec::new() };
+    let mut attempt =
+        AttachAttempt { peer, position: position.into(), tos, why: Vec::new(), better: Vec::new() };
     let first = connect_tcp(peer)?;
     let opened = match choice {
         Choice::Auto => attempt.best(first, standby)?,
@@ -110,7 +111,7 @@ pub fn attach_to_rw(
 }
 
 /// One attempt to attach, with the transports that it has passed over.
-struct Attempt<'a> {
+struct AttachAttempt<'a> {
     peer: &'a Peer,
     position: WithFormats<ReplicationPosition>,
     tos: Option<u8>,
@@ -118,7 +119,7 @@ struct Attempt<'a> {
     better: Vec<PreferredTransport>,
 }
 
-impl Attempt<'_> {
+impl AttachAttempt<'_> {
     fn best(&mut self, first: Handshake<Wire>, standby: Option<StandbyLink>) -> Result<Opened, AttachError> {
         let (over_shm, over_verbs) = match standby {
             Some(standby) if standby.transport == Transport::Shm => (Some(standby), None),

@@ -7,6 +7,10 @@ use headwater_protocol::Epoch;
 use crate::NodeView;
 use crate::election::{Fault, may_preempt, promoted_may_preempt};
 
+#[deprecated(note = "renamed to `internal::PromotionAttempt`")]
+#[doc(hidden)]
+pub type Attempt = crate::internal::PromotionAttempt;
+
 #[deprecated(note = "use `may_preempt`")]
 #[doc(hidden)]
 pub fn may_evict(fault: Fault, epoch: Epoch, ttl: Duration, nodes: &[NodeView]) -> bool {

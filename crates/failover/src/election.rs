@@ -20,8 +20,9 @@ use uuid::Uuid;
 
 #[allow(deprecated)]
 pub use crate::compat::{may_evict, promoted_may_evict};
+use crate::internal::PromotionAttempt;
 use crate::leaving::can_promise;
-use crate::promotion::{Attempt, Mode, Promise, Refusal, Request, Survey};
+use crate::promotion::{Mode, Promise, Refusal, Request, Survey};
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
 pub use handover::{Departure, Handover, NoHandover};
@@ -202,7 +203,7 @@ impl Elector {
             request
         };
         let mut request = request_for(best_ahead_of(own, fit.iter().copied()));
-        let attempt = Attempt::plan(&request, Survey::new(nodes.to_vec()), own.id);
+        let attempt = PromotionAttempt::plan(&request, Survey::new(nodes.to_vec()), own.id);
         match attempt
             .and_then(|attempt| attempt.choose(&Vec::from_iter(attempt.voters().map(expected_promise))))
         {

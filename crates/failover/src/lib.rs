@@ -53,4 +53,5 @@ pub mod internal {
     pub use crate::election::preemption::{Elections, finds_holder_serving, with_elections};
     pub use crate::election::voters::{Incumbent, VoterView, positions_of, stall_timeout};
     pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
+    pub use crate::promotion::attempt::PromotionAttempt;
 }

@@ -1,16 +1,15 @@
 //! One promotion attempt (F4 to F7, F11, F15, F17, F22). Its driver takes these steps:
 //!
-//! 1. Collect a [`Survey`] and call [`Attempt::plan`].
-//! 2. Send `StandDown` to [`Attempt::rw_to_step_down`], if any. Record the result with [`Attempt::stepped_down`]
-//!    or [`Attempt::rw_unreachable`].
-//! 3. Ask the [`Attempt::voters`] for a [`Promise`]. Abort if one refuses and [`Attempt::is_outbid_at`] it.
-//!    [`Attempt::promise_timeout`] limits the wait for slow ones.
-//! 4. Check that the addresses from [`Attempt::must_be_down`] refuse connections.
-//! 5. Call [`Attempt::choose`] and send `Reign` to the chosen node.
-//! 6. If no node can have accepted it, ask [`Attempt::previous_rw`] for its promise too and repeat from step 4;
-//!    then once more after [`Attempt::roll_back`]. If that fails as well, release the promises.
+//! 1. Collect a [`Survey`] and call `PromotionAttempt::plan`. The next steps name methods of that attempt.
+//! 2. Send `StandDown` to `rw_to_step_down`, if any. Record the result with `stepped_down` or `rw_unreachable`.
+//! 3. Ask the `voters` for a [`Promise`]. Abort if one refuses and the attempt `is_outbid_at` that voter.
+//!    `promise_timeout` limits the wait for slow ones.
+//! 4. Check that the addresses from `must_be_down` refuse connections.
+//! 5. Call `choose` and send `Reign` to the chosen node.
+//! 6. If no node can have accepted it, ask `previous_rw` for its promise too and repeat from step 4;
+//!    then once more after `roll_back`. If that fails as well, release the promises.
 
-mod attempt;
+pub(crate) mod attempt;
 mod candidate;
 mod doubt;
 mod outdated;
@@ -26,7 +25,8 @@ use headwater_protocol::status::ElectionFloor;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
 use crate::NodeView;
-pub use attempt::Attempt;
+#[allow(deprecated)]
+pub use crate::compat::Attempt;
 pub use refusal::Refusal;
 pub use survey::{Contention, Survey};
 

@@ -27,7 +27,7 @@ pub(crate) struct StatusPoller {
 
 /// The cluster at one time.
 #[derive(Serialize)]
-struct View<'a> {
+struct ClusterSnapshot<'a> {
     /// When, ms since 1970.
     at_ms: u64,
     /// Where native clients reach the polling node.
@@ -90,7 +90,8 @@ impl StatusPoller {
             let answers =
                 answers.into_iter().map(|(address, status)| (address, status.map_err(|e| e.to_string())));
             take_in(&mut nodes, answers.collect(), now);
-            let view = View { at_ms: now, by: &node.address, nodes: nodes.values().collect(), problems };
+            let view =
+                ClusterSnapshot { at_ms: now, by: &node.address, nodes: nodes.values().collect(), problems };
             if let Ok(json) = serde_json::to_string(&view) {
                 self.seen.send_replace(json.into());
             }

@@ -24,7 +24,7 @@ use crate::rows::Rows;
 use crate::scalar::Arguments;
 use crate::statement::Outputs;
 use crate::table::Record;
-use crate::transaction::{Edit, Transaction, View};
+use crate::transaction::{Edit, Transaction, VisibleShard};
 use groups::Groups;
 
 /// A statement's result.
@@ -51,12 +51,12 @@ impl Executor<'_> {
         self.transaction.catalog(self.node.load_catalog(self.consistency).await?).await
     }
 
-    fn edit(&mut self, view: &mut View, edit: Edit) -> Result<(), SqlError> {
+    fn edit(&mut self, view: &mut VisibleShard, edit: Edit) -> Result<(), SqlError> {
         self.transaction.edit(view, edit, self.node.shared.entry_bytes_max)
     }
 
     /// Like [`Executor::edit`], for a statement that cannot reserve its memory because it finds its rows as it runs.
-    fn edit_and_charge(&mut self, view: &mut View, edit: Edit) -> Result<(), SqlError> {
+    fn edit_and_charge(&mut self, view: &mut VisibleShard, edit: Edit) -> Result<(), SqlError> {
         self.edit(view, edit)?;
         self.transaction.charge(&self.node.account)
     }

@@ -14,7 +14,7 @@ mod reads;
 
 pub(crate) use listing::Listing;
 pub(crate) use lookup::Lookup;
-pub(crate) use pending::{Edit, View};
+pub(crate) use pending::{Edit, VisibleShard};
 pub(crate) use pinned::Pinned;
 pub(crate) use reads::Group;
 
@@ -102,7 +102,12 @@ impl Transaction {
     }
 
     /// Buffers a write to a shard that `view` shows. `bytes_max` is the size limit of a commit.
-    pub(crate) fn edit(&mut self, view: &mut View, edit: Edit, bytes_max: usize) -> Result<(), SqlError> {
+    pub(crate) fn edit(
+        &mut self,
+        view: &mut VisibleShard,
+        edit: Edit,
+        bytes_max: usize,
+    ) -> Result<(), SqlError> {
         let size = size(&view.shard, &edit);
         if self.edits.len() >= COMMIT_OPERATIONS_MAX || self.bytes + size > bytes_max + SLACK_BYTES {
             return Err(too_large(bytes_max));
@@ -114,7 +119,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The data of buffered entries, from [`View::buffered_from`] on.
+    /// The data of buffered entries, from [`VisibleShard::buffered_from`] on.
     pub(crate) fn buffered(&self, shard: &ShardName) -> &[Bytes] {
         self.pending.get(shard).map_or(&[], Pending::appended)
     }

@@ -7,6 +7,10 @@ use crate::replication::Welcome;
 #[doc(hidden)]
 pub type Stand = crate::replication::ReplicationPosition;
 
+#[deprecated(note = "renamed to `internal::WriteAttempt`")]
+#[doc(hidden)]
+pub type Attempt = crate::internal::WriteAttempt;
+
 impl Welcome {
     #[deprecated(note = "use `why_invalid`")]
     #[doc(hidden)]

@@ -5,6 +5,7 @@ mod fallback;
 mod forwarding;
 mod receipts;
 mod standby;
+mod write_attempt;
 
 use std::num::NonZeroU32;
 
@@ -18,6 +19,7 @@ pub use self::receipts::{
     erase_shard_name, id_used_by, operation_failed, shard_of_receipt, unguarded_fingerprint,
 };
 pub use self::standby::{Fabric, PROOF_REGION, RDMA_FALLBACK, STANDBY_MAX, WithStandby};
+pub use self::write_attempt::WriteAttempt;
 use crate::{Epoch, EpochStart, Lsn};
 
 const UNKNOWN_PREFIX: &str = "unknown-";

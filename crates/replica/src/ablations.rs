@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_shard_log::{Query, Scope, View};
+use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{Query, Scope};
 use tokio::time::timeout_at;
 
 use crate::read::levels::{Blocked, Levels};
@@ -42,7 +43,7 @@ pub(crate) fn tracks() -> bool {
 }
 
 /// Counts a wait as unnecessary if the shard has not changed since `found`, the applied LSN at the read's arrival.
-pub(crate) fn count_false_wait(view: View<'_, &impl Query>, found: Lsn, levels: &Levels<'_>) {
+pub(crate) fn count_false_wait(view: LogView<'_, &impl Query>, found: Lsn, levels: &Levels<'_>) {
     let (Scope::Head(_) | Scope::Scan(..)) = view.query().scope() else { return };
     if BUILT && levels.has_waited && view.shard_bounds().is_none_or(|bounds| bounds.lsn <= found) {
         FALSE_WAITS.fetch_add(1, Ordering::Relaxed);

@@ -9,12 +9,13 @@ use headwater_protocol::response::Reflects;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Served, ShardName};
 
 use crate::feed::{Effort, Meter, Reader, Sorted, WalSource};
+use crate::view::LogView;
 use crate::{
-    Bounds, ColdStore, Expired, LogFormat, Pin, PrefixWatch, Shard, ShardLog, View, ViewScope, Watch, Whole,
+    Bounds, ColdStore, Expired, LogFormat, Pin, PrefixWatch, Shard, ShardLog, ViewScope, Watch, Whole,
 };
 
 /// A [`ShardLog`] without the methods that block during a long commit. Shards and names are readable only through a
-/// [`View`], so a task cannot forget to wait (C3).
+/// [`LogView`], so a task cannot forget to wait (C3).
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct AsyncLog(pub(crate) Arc<ShardLog>);
@@ -28,19 +29,19 @@ impl From<Arc<ShardLog>> for AsyncLog {
 impl AsyncLog {
     /// See [`ShardLog::view`].
     #[inline]
-    pub fn view<S: ViewScope>(&self, scope: S) -> impl Future<Output = View<'_, S>> {
+    pub fn view<S: ViewScope>(&self, scope: S) -> impl Future<Output = LogView<'_, S>> {
         self.0.view(scope)
     }
 
     /// See [`ShardLog::try_view`].
     #[inline]
-    pub fn try_view<S: ViewScope>(&self, scope: S) -> Option<View<'_, S>> {
+    pub fn try_view<S: ViewScope>(&self, scope: S) -> Option<LogView<'_, S>> {
         self.0.try_view(scope)
     }
 
     /// See [`ShardLog::blocking_view`].
     #[inline]
-    pub fn blocking_view(&self) -> View<'_, Whole> {
+    pub fn blocking_view(&self) -> LogView<'_, Whole> {
         self.0.blocking_view(Whole)
     }
 
@@ -188,14 +189,14 @@ pub struct FeedReader(Reader);
 
 impl FeedReader {
     /// Reads the changes so far from the state, which can cause a gap.
-    pub fn avoid_wal(&mut self, _: View<'_, Whole>) {
+    pub fn avoid_wal(&mut self, _: LogView<'_, Whole>) {
         self.0.avoid_wal();
     }
 
     /// See [`Reader::read`].
     pub fn read(
         &mut self,
-        _: View<'_, Whole>,
+        _: LogView<'_, Whole>,
         effort: Effort,
         memory_max: u64,
         meter: Meter<'_>,

@@ -4,6 +4,10 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::{PrefixWatch, ShardLog, Step, Violation};
 
+// A re-export cannot carry a deprecation warning, but `scripts/check-api` cannot follow a generic type alias.
+#[doc(hidden)]
+pub use crate::view::LogView as View;
+
 impl ShardLog {
     #[deprecated(note = "use `record(lsn, None).commit(steps)`")]
     #[doc(hidden)]

@@ -10,7 +10,7 @@
 //! - A log with a [`ColdStore`] can evict a shard's oldest entries, and from log format 4 on its head too. The shard is
 //!   then *idle* (H11). Names and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
-//! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a [`View`].
+//! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a `LogView`.
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
 //! # Memory
@@ -49,6 +49,7 @@ pub mod internal;
 pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;
 pub use cold::Cold;
+pub use compat::View;
 pub use expiry::Expired;
 pub use format::LogFormat;
 pub use log::{Applied, Census, HeadCensus, Pin, RecordApplier, ShardLog, Snapshot};
@@ -61,5 +62,5 @@ pub use removal::Removal;
 pub use shard::{Bounds, Earlier, Entries, Scan, Shard, Violation};
 pub use step::{Step, StepKind};
 pub use store::{ColdEntries, ColdRead, ColdStore, LargeEntry, Relief, not_loaded};
-pub use view::{View, ViewScope, Whole};
+pub use view::{ViewScope, Whole};
 pub use watch::Watch;

@@ -7,7 +7,7 @@ use headwater_protocol::{Lsn, Served, ShardName};
 
 use crate::{Bounds, Query, Shard, ShardLog};
 
-/// What a [`View`] can read: one shard, what a query reads, or the [`Whole`] state.
+/// What a [`LogView`] can read: one shard, what a query reads, or the [`Whole`] state.
 pub trait ViewScope: Copy {
     /// Its only shard, if it has one.
     fn only_shard(&self) -> Option<&ShardName>;
@@ -56,7 +56,7 @@ impl<Q: Query> ViewScope for &Q {
 #[derive(Clone, Copy)]
 #[must_use]
 #[non_exhaustive]
-pub struct View<'a, S> {
+pub struct LogView<'a, S> {
     log: &'a ShardLog,
     scope: S,
     not_send: PhantomData<*const ()>,
@@ -65,7 +65,7 @@ pub struct View<'a, S> {
 impl ShardLog {
     /// Waits for a long commit that changes `scope`, without blocking the thread. Cancel-safe.
     #[inline]
-    pub async fn view<S: ViewScope>(&self, scope: S) -> View<'_, S> {
+    pub async fn view<S: ViewScope>(&self, scope: S) -> LogView<'_, S> {
         if self.blocks(scope.only_shard()) {
             // Boxed, because every waiting read would carry the space.
             Box::pin(self.idle()).await;
@@ -75,18 +75,18 @@ impl ShardLog {
 
     /// Like [`ShardLog::view`], unless that would wait.
     #[inline]
-    pub fn try_view<S: ViewScope>(&self, scope: S) -> Option<View<'_, S>> {
+    pub fn try_view<S: ViewScope>(&self, scope: S) -> Option<LogView<'_, S>> {
         (!(self.is_busy() && self.blocks(scope.only_shard()))).then(|| self.blocking_view(scope))
     }
 
     /// A view whose reads may block. It is for a thread that runs no other tasks.
     #[inline]
-    pub fn blocking_view<S: ViewScope>(&self, scope: S) -> View<'_, S> {
-        View { log: self, scope, not_send: PhantomData }
+    pub fn blocking_view<S: ViewScope>(&self, scope: S) -> LogView<'_, S> {
+        LogView { log: self, scope, not_send: PhantomData }
     }
 }
 
-impl<S: ViewScope> View<'_, S> {
+impl<S: ViewScope> LogView<'_, S> {
     /// The bounds of the scope's only shard. `None` if it has no such shard, or if that has no entries.
     #[inline]
     pub fn shard_bounds(self) -> Option<Bounds> {
@@ -94,7 +94,7 @@ impl<S: ViewScope> View<'_, S> {
     }
 }
 
-impl View<'_, &ShardName> {
+impl LogView<'_, &ShardName> {
     /// See [`ShardLog::read`].
     #[inline]
     pub fn read<R>(self, read: impl FnOnce(&Shard) -> R) -> Option<R> {
@@ -102,7 +102,7 @@ impl View<'_, &ShardName> {
     }
 }
 
-impl<'q, Q: Query> View<'_, &'q Q> {
+impl<'q, Q: Query> LogView<'_, &'q Q> {
     /// The query.
     #[inline]
     pub fn query(self) -> &'q Q {
@@ -116,7 +116,7 @@ impl<'q, Q: Query> View<'_, &'q Q> {
     }
 }
 
-impl Deref for View<'_, Whole> {
+impl Deref for LogView<'_, Whole> {
     type Target = ShardLog;
 
     #[inline]

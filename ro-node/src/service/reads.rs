@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use headwater_node::{Found, HeadRun, LookupQuery, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_replica::Arrival;
-use headwater_shard_log::{AsyncLog, Query, Scope, View};
+use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{AsyncLog, Query, Scope};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 
@@ -32,7 +33,7 @@ impl ReadSource for Ro {
     #[inline]
     fn serve_now(
         &self,
-        view: View<'_, &LookupQuery>,
+        view: LogView<'_, &LookupQuery>,
         consistency: Consistency,
         origin: Origin<'_>,
     ) -> Option<Found> {

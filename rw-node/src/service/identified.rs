@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, unblock};
-use headwater_protocol::internal::unguarded_fingerprint;
+use headwater_protocol::internal::{WriteAttempt, unguarded_fingerprint};
 use headwater_protocol::receipt::IdKind;
 use headwater_protocol::receipt::producer::ProducerAppend;
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 
@@ -26,7 +26,7 @@ impl Hashed {
     fn of(identified: Identified) -> Result<Hashed, String> {
         identified.attempt.id.check()?;
         let key = identified.key();
-        let Identified { attempt: Attempt { id, since, is_retry, .. }, write, .. } = identified;
+        let Identified { attempt: WriteAttempt { id, since, is_retry, .. }, write, .. } = identified;
         if let Some((kind, key)) = key {
             let exact_fingerprint = write.fingerprint();
             let unguarded = match &write {

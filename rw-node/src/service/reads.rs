@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use headwater_node::{Found, LookupQuery, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
-use headwater_shard_log::{AsyncLog, View};
+use headwater_shard_log::AsyncLog;
+use headwater_shard_log::internal::LogView;
 use tokio::time::timeout_at;
 
 use super::Rw;
@@ -20,7 +21,7 @@ impl ReadSource for Rw {
     #[inline]
     fn serve_now(
         &self,
-        view: View<'_, &LookupQuery>,
+        view: LogView<'_, &LookupQuery>,
         consistency: Consistency,
         _: Origin<'_>,
     ) -> Option<Found> {
@@ -60,7 +61,7 @@ impl Rw {
     }
 
     /// E3: the leases are checked after the lookup, so that they cover the state that it has read.
-    fn read(&self, view: View<'_, &LookupQuery>, consistency: Consistency) -> Found {
+    fn read(&self, view: LogView<'_, &LookupQuery>, consistency: Consistency) -> Found {
         let (found, _) = view.execute(self.committer.visible().get(), Served::Rw);
         let checked = match consistency {
             Consistency::Strong => self.check_newest(Duration::ZERO),

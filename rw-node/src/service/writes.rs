@@ -7,7 +7,8 @@ use futures_util::FutureExt;
 use headwater_node::{Handled, Write, pace, slice_is_over, unblock};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::{CommitMode, Error};
-use headwater_shard_log::{View, Whole};
+use headwater_shard_log::Whole;
+use headwater_shard_log::internal::LogView;
 
 use super::Rw;
 use crate::write::condition::CommitCondition;
@@ -59,7 +60,7 @@ impl Rw {
     /// Continues the prefix checks for one slice, and decides the commit once they are complete.
     fn check_prefixes<'a>(
         self: &'a Arc<Self>,
-        mut view: Option<View<'a, Whole>>,
+        mut view: Option<LogView<'a, Whole>>,
         commit: Commit,
         mut prefixes: PrefixChecks,
         id: Option<WriteId>,
@@ -122,7 +123,7 @@ impl Rw {
         deadline: Instant,
         decide: Box<Decide>,
     ) -> Handled {
-        let decide = |view: View<'_, Whole>| {
+        let decide = |view: LogView<'_, Whole>| {
             if Instant::now() >= deadline {
                 return Error::Overloaded("timed out behind large requests; nothing was written".into())
                     .into();
@@ -149,7 +150,7 @@ impl Rw {
     #[inline]
     fn attempt(
         self: &Arc<Self>,
-        _: View<'_, Whole>,
+        _: LogView<'_, Whole>,
         is_large: bool,
         mode: Option<CommitMode>,
         deadline: Instant,

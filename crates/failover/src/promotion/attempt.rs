@@ -43,7 +43,7 @@ enum Previous {
 
 /// One attempt to start an epoch. The [module](super) lists the order of calls.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Attempt {
+pub struct PromotionAttempt {
     mode: Mode,
     pledge: Pledge,
     survey: Survey,
@@ -57,9 +57,9 @@ pub struct Attempt {
     has_leader_key: bool,
 }
 
-impl Attempt {
+impl PromotionAttempt {
     /// Plans an attempt with the random id `id`. Refuses one that cannot succeed, before it changes anything.
-    pub fn plan(request: &Request, survey: Survey, id: Uuid) -> Result<Attempt, Refusal> {
+    pub fn plan(request: &Request, survey: Survey, id: Uuid) -> Result<PromotionAttempt, Refusal> {
         if let Contention::Won(winner) = survey.contention(survey.epoch()) {
             return Err(Refusal::Lost(winner.name.clone()));
         }
@@ -82,8 +82,17 @@ impl Attempt {
         let (pledge, unfit) = (Pledge { epoch: request.after, by: id }, request.unfit.clone());
         let etcd = request.floor.map(|floor| Evidence { floor, latest: request.after });
         let has_leader_key = request.after != Epoch::NONE;
-        let mut attempt =
-            Attempt { mode, pledge, survey, previous, target, term_owner: None, unfit, etcd, has_leader_key };
+        let mut attempt = PromotionAttempt {
+            mode,
+            pledge,
+            survey,
+            previous,
+            target,
+            term_owner: None,
+            unfit,
+            etcd,
+            has_leader_key,
+        };
         attempt.check_permit(&[])?;
         attempt.advance_term();
         attempt.check_feasible()?;
@@ -98,7 +107,7 @@ impl Attempt {
         (self.pledge.epoch, self.term_owner) = term::next(&self.survey, self.pledge, rw, &self.unfit);
     }
 
-    /// The new epoch and this attempt's id. [`Attempt::rw_unreachable`] can raise the epoch.
+    /// The new epoch and this attempt's id. [`PromotionAttempt::rw_unreachable`] can raise the epoch.
     pub fn pledge(&self) -> Pledge {
         self.pledge
     }
@@ -323,7 +332,7 @@ impl Attempt {
         }
     }
 
-    /// F7. Makes [`Attempt::previous_rw`] the target. No node may have accepted this attempt's promotion.
+    /// F7. Makes [`PromotionAttempt::previous_rw`] the target. No node may have accepted this attempt's promotion.
     pub fn roll_back(&mut self) {
         if let Some(rw) = self.previous_rw() {
             self.target = Some(rw.clone());

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog};
 use headwater_failover::internal::{
-    AbandonedPromises, Comeback, Elections, Remedy, VoterView, grant_permit, stall_timeout, voters_may_elect,
-    with_elections,
+    AbandonedPromises, Comeback, Elections, PromotionAttempt, Remedy, VoterView, grant_permit, stall_timeout,
+    voters_may_elect, with_elections,
 };
-use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
+use headwater_failover::promotion::{Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::formats::WithFormats;
@@ -59,7 +59,12 @@ fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
     };
     let ros = Vec::from_iter(permitted(3, 1)[1..].iter().map(with_etcd));
     let refusal = |after| {
-        Attempt::plan(&Request::new(Mode::QuorumElection, None, after), Survey::new(ros.clone()), id(9)).err()
+        PromotionAttempt::plan(
+            &Request::new(Mode::QuorumElection, None, after),
+            Survey::new(ros.clone()),
+            id(9),
+        )
+        .err()
     };
     assert_eq!([Epoch::NONE, FIRST].map(refusal), [Some(Refusal::NotPermitted), None]);
 
@@ -77,7 +82,8 @@ fn e3_only_the_silence_of_all_voters_counts_toward_the_lease_wait() {
         Vec::from_iter(ros.iter().zip(silences).map(|(ro, ms)| changed(ro, |ro| log(ro).silence_ms = ms)))
     };
     let waited_ms = |mode, after, surveyed: &[NodeView], voters: &[NodeView]| {
-        let attempt = Attempt::plan(&Request::new(mode, None, after), Survey::new(surveyed.to_vec()), id(9));
+        let attempt =
+            PromotionAttempt::plan(&Request::new(mode, None, after), Survey::new(surveyed.to_vec()), id(9));
         attempt.unwrap().choose(&promises(voters)).unwrap().waited_ms
     };
     let elect = |ros: &[NodeView]| waited_ms(Mode::QuorumElection, Epoch::NONE, ros, ros);

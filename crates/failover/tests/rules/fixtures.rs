@@ -1,6 +1,7 @@
 //! Clusters to decide about. Node `i` has the name `n<i>` and the address `host<i>`.
 
-use headwater_failover::promotion::{Attempt, Choice, Mode, Promise, Refusal, Request, Survey};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request, Survey};
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
@@ -104,8 +105,16 @@ pub(crate) fn promises(nodes: &[NodeView]) -> Vec<Promise> {
         .collect()
 }
 
-pub(crate) fn plan(mode: Mode, target: Option<&str>, nodes: &[NodeView]) -> Result<Attempt, Refusal> {
-    Attempt::plan(&Request::new(mode, target.map(Into::into), Epoch::NONE), Survey::new(nodes.into()), id(99))
+pub(crate) fn plan(
+    mode: Mode,
+    target: Option<&str>,
+    nodes: &[NodeView],
+) -> Result<PromotionAttempt, Refusal> {
+    PromotionAttempt::plan(
+        &Request::new(mode, target.map(Into::into), Epoch::NONE),
+        Survey::new(nodes.into()),
+        id(99),
+    )
 }
 
 /// An attempt in which all of `nodes` respond and cooperate.

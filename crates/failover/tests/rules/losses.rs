@@ -1,7 +1,8 @@
 //! What a promotion claims about lost writes, and the floor of a `local` cluster (F22, F23).
 
 use headwater_failover::floor::must_raise;
-use headwater_failover::promotion::{Attempt, Choice, Mode, Refusal, Request, Survey};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Choice, Mode, Refusal, Request, Survey};
 use headwater_failover::serving::proven_loss;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::annotations::{Annotations, WriteLoss};
@@ -27,7 +28,9 @@ fn a_forced_promotion_claims_no_more_than_an_unforced_one_could() {
 fn elect(nodes: &[NodeView], floor: u64, is_final: bool, after: Epoch) -> Result<bool, Refusal> {
     let mut request = Request::new(Mode::Election, None, after);
     request.floor = Some(ElectionFloor::new(LogPosition::new(FIRST, id(0), Lsn::new(floor)), is_final));
-    Ok(Attempt::plan(&request, Survey::new(nodes.into()), id(9))?.choose(&promises(nodes))?.may_lose_writes)
+    Ok(PromotionAttempt::plan(&request, Survey::new(nodes.into()), id(9))?
+        .choose(&promises(nodes))?
+        .may_lose_writes)
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Elector, Nomination, Position};
-use headwater_failover::promotion::{Attempt, Choice, Mode, RESTART_GRACE, Refusal, Survey};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Choice, Mode, RESTART_GRACE, Refusal, Survey};
 use headwater_failover::{NodeRole, NodeView};
 
 use crate::fixtures::{cluster, id, log, plan, promises, set_log};
@@ -25,7 +26,7 @@ fn nominate(elector: &Elector, nodes: &[NodeView]) -> Result<Nomination, Refusal
 
 fn elect(elector: &Elector, nodes: &[NodeView]) -> Result<Choice, Refusal> {
     let request = nominate(elector, nodes)?.request;
-    Attempt::plan(&request, Survey::new(nodes.into()), id(99))?.choose(&promises(nodes))
+    PromotionAttempt::plan(&request, Survey::new(nodes.into()), id(99))?.choose(&promises(nodes))
 }
 
 fn winner(elector: &Elector, nodes: &[NodeView]) -> String {
@@ -104,6 +105,6 @@ fn an_attempt_waits_for_a_slow_node_as_long_as_that_is_useful() {
 fn f15_a_preempted_rw_that_returns_with_a_longer_log_is_skipped() {
     let request = nominate(&Elector::default(), &cluster(3, 1)).unwrap().request;
     let nodes = after_step_down(1);
-    let attempt = Attempt::plan(&request, Survey::new(nodes.clone()), id(99)).unwrap();
+    let attempt = PromotionAttempt::plan(&request, Survey::new(nodes.clone()), id(99)).unwrap();
     assert_eq!(attempt.choose(&promises(&nodes)).unwrap().skipped, ["n0"]);
 }

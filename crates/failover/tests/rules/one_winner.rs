@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promise::{Promises, Rejection};
-use headwater_failover::promotion::{Attempt, Contention, Mode, Promise, Refusal, Request, Survey};
+use headwater_failover::promotion::{Contention, Mode, Promise, Refusal, Request, Survey};
 use headwater_failover::serving::may_step_down;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::Epoch;
@@ -100,7 +101,7 @@ fn f5_disjoint_quorums_never_win_the_same_term() {
         let (request, all) = (Request::new(Mode::Failover, None, Epoch::NONE), promises(&nodes));
         let mut winners = HashMap::<Epoch, Vec<u32>>::new();
         for random in 0..n {
-            let attempt = Attempt::plan(&request, Survey::new(nodes.clone()), id(random)).unwrap();
+            let attempt = PromotionAttempt::plan(&request, Survey::new(nodes.clone()), id(random)).unwrap();
             let quorums = (0..1 << n).filter(|bits| attempt.choose(&subset(&all, *bits)).is_ok());
             winners.entry(attempt.pledge().epoch).or_default().extend(quorums);
         }
@@ -112,14 +113,14 @@ fn f5_disjoint_quorums_never_win_the_same_term() {
 }
 
 /// Every possible plan of `request` in clusters where one promise is a quorum, with the members' promises.
-fn plans(request: &Request, prepare: fn(&mut [NodeView])) -> Vec<(Attempt, Vec<Promise>)> {
+fn plans(request: &Request, prepare: fn(&mut [NodeView])) -> Vec<(PromotionAttempt, Vec<Promise>)> {
     let mut plans = Vec::new();
     for (n, k) in [(2, 1), (3, 2), (4, 3)] {
         let mut nodes = cluster(n, k);
         prepare(&mut nodes);
         for random in 0..n {
             plans.push((
-                Attempt::plan(request, Survey::new(nodes.clone()), id(random)).unwrap(),
+                PromotionAttempt::plan(request, Survey::new(nodes.clone()), id(random)).unwrap(),
                 promises(&nodes),
             ));
         }
@@ -171,7 +172,7 @@ fn f5_an_election_does_not_need_an_unfit_node_as_the_terms_owner() {
 fn f5_the_rw_owns_the_term_of_a_switchover() {
     let request = Request::new(Mode::Switchover, None, Epoch::NONE);
     for random in 0..4 {
-        let attempt = Attempt::plan(&request, Survey::new(cluster(4, 2)), id(random)).unwrap();
+        let attempt = PromotionAttempt::plan(&request, Survey::new(cluster(4, 2)), id(random)).unwrap();
         assert_eq!(attempt.pledge().epoch, pledge(4, 0).epoch);
     }
 }

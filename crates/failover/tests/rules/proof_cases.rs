@@ -5,8 +5,9 @@ use std::mem::discriminant;
 
 use headwater_failover::NodeRole;
 use headwater_failover::follower::{Follower, LocalLog, Report, Verdict};
+use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promise::Promises;
-use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
+use headwater_failover::promotion::{Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::startup::may_resume;
 use headwater_protocol::order::Pledge;
@@ -129,7 +130,8 @@ fn choices_agree_with_the_proof() {
             let request = Request::new(Mode::Failover, target, pledge(term - 1, 0).epoch);
             // This id selects the term's owner, so the attempt skips no term.
             let mut attempt =
-                Attempt::plan(&request, Survey::new(nodes.clone()), Uuid::from_u128(term.into())).unwrap();
+                PromotionAttempt::plan(&request, Survey::new(nodes.clone()), Uuid::from_u128(term.into()))
+                    .unwrap();
             assert_eq!(attempt.pledge().epoch, pledge(term, 0).epoch, "{case}");
             if is_switchover {
                 attempt.stepped_down(last(&nodes[0]));
@@ -164,8 +166,11 @@ fn doubts_agree_with_the_proof() {
             log(node).doubt = in_doubt.contains(&index).then_some(FIRST);
         }
         let promised = promises(&Vec::from_iter(voters.iter().map(|voter| nodes[*voter].clone())));
-        let attempt =
-            Attempt::plan(&Request::new(Mode::Failover, None, Epoch::NONE), Survey::new(nodes), id(0));
+        let attempt = PromotionAttempt::plan(
+            &Request::new(Mode::Failover, None, Epoch::NONE),
+            Survey::new(nodes),
+            id(0),
+        );
         let choice = attempt.unwrap().choose(&promised);
         assert_eq!(!matches!(choice, Err(Refusal::InDoubt { .. })), is_allowed, "{case}: {choice:?}");
         outcomes.insert((is_allowed, choice.is_ok()));

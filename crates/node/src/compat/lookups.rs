@@ -7,7 +7,7 @@ use headwater_protocol::{Lsn, Served};
 use headwater_shard_log::{Bounds, Query, Scope, ShardLog};
 
 use super::planned::PlannedScan;
-use crate::request::read::Attempt;
+use crate::request::read::LookupProgress;
 use crate::{Found, Handled, Lookup, Origin, Read, Reply};
 
 impl Query for Lookup {
@@ -43,8 +43,8 @@ impl Read {
             reply => Found::Reply(reply),
         };
         self.serve_with(&log.clone().into(), origin, |lookup| match serve(lookup) {
-            Handled::Now(reply) => Attempt::Found(found(reply)),
-            later => Attempt::Wait(move || later.reply().map(found)),
+            Handled::Now(reply) => LookupProgress::Found(found(reply)),
+            later => LookupProgress::Wait(move || later.reply().map(found)),
         })
     }
 }

@@ -3,9 +3,8 @@
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::frame::{Frame, Outgoing};
-use headwater_protocol::internal::Hop;
+use headwater_protocol::internal::{Hop, WriteAttempt};
 use headwater_protocol::request::Request;
-use headwater_protocol::request_id::Attempt;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Entry, Error, Lsn, Malformed, PackedMeta, ShardInfo, v2};
 
@@ -126,7 +125,7 @@ fn forwarded_message((hop, request): (Hop, v2::Request)) -> Message {
 
 /// Like [`message`], with a request id. Only a write can have one.
 #[inline(never)]
-fn message_with_id((attempt, request): (Attempt, v2::Request)) -> Message {
+fn message_with_id((attempt, request): (WriteAttempt, v2::Request)) -> Message {
     let Message::Operation(Operation::Write(write, mode)) = message(request) else {
         return Message::Unsupported;
     };

@@ -9,7 +9,8 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeReport, NodeStatus};
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::{AsyncLog, ShardLog, View};
+use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{AsyncLog, ShardLog};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -279,7 +280,11 @@ impl Current {
     }
 
     /// Reads one shard of [`Current::log`], unless a long commit is changing it.
-    pub fn try_view<R>(&self, shard: &ShardName, read: impl FnOnce(View<'_, &ShardName>) -> R) -> Option<R> {
+    pub fn try_view<R>(
+        &self,
+        shard: &ShardName,
+        read: impl FnOnce(LogView<'_, &ShardName>) -> R,
+    ) -> Option<R> {
         self.with_log(|log| log.try_view(shard).map(read))?
     }
 

@@ -12,7 +12,8 @@ use headwater_protocol::feed::{Cursor, FeedChange, FeedGap, FeedStart};
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
 use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
-use headwater_shard_log::{AsyncLog, FeedReader, ShardLog, View, Whole};
+use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{AsyncLog, FeedReader, ShardLog, Whole};
 use tokio::sync::{Notify, watch};
 
 use crate::memory::feed_pool::{Share, Tier};
@@ -254,8 +255,8 @@ async fn read(
         let attempt;
         (reader, attempt) = try_read(reader, &log, account.clone(), charge).await?;
         let bytes = match attempt {
-            Attempt::Read(unsent) => return Ok((reader, unsent)),
-            Attempt::Needs(bytes) => bytes,
+            BatchOutcome::Read(unsent) => return Ok((reader, unsent)),
+            BatchOutcome::Needs(bytes) => bytes,
         };
         charge = account.charge();
         match Box::pin(charge.wait_for(bytes)).await {
@@ -270,7 +271,7 @@ async fn read(
     }
 }
 
-enum Attempt {
+enum BatchOutcome {
     Read(Option<Unsent>),
     /// The reader has not advanced, and must wait for this much memory.
     Needs(u64),
@@ -282,7 +283,7 @@ async fn try_read(
     log: &AsyncLog,
     account: Account,
     mut charge: BufferCharge,
-) -> io::Result<(FeedReader, Attempt)> {
+) -> io::Result<(FeedReader, BatchOutcome)> {
     let view = log.view(Whole).await;
     let effort = reader.effort();
     let tier = match effort {
@@ -291,7 +292,7 @@ async fn try_read(
         Effort::Wal => Tier::Wal,
         _ => Tier::Memory,
     };
-    let read = move |view: View<'_, Whole>,
+    let read = move |view: LogView<'_, Whole>,
                      memory_max,
                      mut share: Option<Share>,
                      progress: &dyn Fn() -> io::Result<()>| {
@@ -302,17 +303,17 @@ async fn try_read(
         };
         let sorted = match (reader.read(view, effort, memory_max, &mut meter), refused) {
             (Ok(Some(sorted)), _) => sorted,
-            (Ok(None), _) => return Ok((reader, Attempt::Read(None))),
+            (Ok(None), _) => return Ok((reader, BatchOutcome::Read(None))),
             // Other clients have taken the room meanwhile, and a smaller window will do.
             (Err(_), Some(bytes)) if bytes <= memory_max => {
-                return Ok((reader, Attempt::Needs(bytes.min(BATCH_BYTES_MAX))));
+                return Ok((reader, BatchOutcome::Needs(bytes.min(BATCH_BYTES_MAX))));
             }
-            (Err(_), Some(bytes)) => return Ok((reader, Attempt::Needs(bytes))),
+            (Err(_), Some(bytes)) => return Ok((reader, BatchOutcome::Needs(bytes))),
             (Err(error), None) => return Err(error),
         };
         charge.set(sorted.memory);
         share.iter_mut().for_each(|share| share.shrink_to(sorted.memory));
-        Ok((reader, Attempt::Read(Some(Unsent { sorted, charge, _share: share }))))
+        Ok((reader, BatchOutcome::Read(Some(Unsent { sorted, charge, _share: share }))))
     };
     let wanted = match effort {
         Effort::Short => return read(view, batch_bytes(&account), None, &|| Ok(())),

@@ -8,8 +8,9 @@ use futures_util::future::select_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::limits::HEADS_BYTES_MAX;
 use headwater_protocol::{Error, Lsn, ShardName};
+use headwater_shard_log::internal::LogView;
 use headwater_shard_log::query::page;
-use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, View, Whole};
+use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, Whole};
 
 use crate::memory::Account;
 use crate::pace::unblock_detached;
@@ -57,7 +58,7 @@ impl States {
     }
 
     /// About the number of shards to send. A long commit would lock the subscriptions.
-    fn backlog(&self, _: View<'_, Whole>) -> u64 {
+    fn backlog(&self, _: LogView<'_, Whole>) -> u64 {
         if self.listing.is_some() { LISTED_MAX } else { self.waiting() }
     }
 
@@ -86,7 +87,7 @@ impl States {
     }
 
     /// The next reply, of up to `limit` shards. `position` must have been applied before the call.
-    fn next(&mut self, view: View<'_, Whole>, position: Lsn, limit: u64) -> Reply {
+    fn next(&mut self, view: LogView<'_, Whole>, position: Lsn, limit: u64) -> Reply {
         // When memory is short, the replies get smaller.
         let memory = self.account.room() / 2;
         let count = (memory / SHARD_BYTES_MAX).clamp(1, limit);
@@ -217,7 +218,7 @@ pub(super) fn open(
         }
         let (account, log) = (states.account.clone(), states.log.clone());
         let waiting = states.backlog(log.view(Whole).await);
-        let step = move |view: View<'_, Whole>, limit| {
+        let step = move |view: LogView<'_, Whole>, limit| {
             let loads = states.log.loads();
             match position().map(|position| states.next(view, position, limit)) {
                 Some(error @ Reply::Error(_)) => (error, None),

@@ -14,8 +14,9 @@ use futures_util::future::{BoxFuture, FutureExt};
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Error, Lsn, PackedMeta, ShardInfo};
+use headwater_shard_log::internal::LogView;
 use headwater_shard_log::query::{HeadsQuery, ListQuery, NamesQuery, Range, RangeQuery, Start, page};
-use headwater_shard_log::{AsyncLog, Query, View, Whole};
+use headwater_shard_log::{AsyncLog, Query, Whole};
 
 use crate::memory::Account;
 use crate::pace::unblock_detached;
@@ -39,7 +40,7 @@ pub trait ReadSource: Send + Sync + 'static {
     /// Serves or refuses a lookup, unless it has to wait.
     fn serve_now(
         &self,
-        view: View<'_, &LookupQuery>,
+        view: LogView<'_, &LookupQuery>,
         consistency: Consistency,
         origin: Origin<'_>,
     ) -> Option<Found>;
@@ -55,7 +56,7 @@ pub trait ReadSource: Send + Sync + 'static {
 }
 
 /// How far a lookup has come without waiting.
-pub(crate) enum Attempt<W> {
+pub(crate) enum LookupProgress<W> {
     Found(Found),
     /// The result's future is large, so this has it boxed, or has a function that creates it.
     Wait(W),
@@ -83,10 +84,10 @@ impl Read {
             if let Some(view) = log.try_view(&query)
                 && let Some(found) = source.serve_now(view, consistency, origin)
             {
-                return Attempt::Found(found);
+                return LookupProgress::Found(found);
             }
             let source = source.clone();
-            Attempt::Wait(move || source.serve_later(query, consistency, arrival, deadline))
+            LookupProgress::Wait(move || source.serve_later(query, consistency, arrival, deadline))
         })
     }
 
@@ -96,7 +97,7 @@ impl Read {
         self,
         log: &AsyncLog,
         origin: Origin<'_>,
-        attempt: impl FnOnce(Lookup) -> Attempt<W>,
+        attempt: impl FnOnce(Lookup) -> LookupProgress<W>,
     ) -> Handled
     where
         W: FnOnce() -> F + Send + 'static,
@@ -124,15 +125,15 @@ impl Read {
             }
             read => {
                 return read.behind_barrier(log, origin, |barrier| match attempt(barrier) {
-                    Attempt::Found(found) => Attempt::Found(found),
-                    Attempt::Wait(wait) => Attempt::Wait(wait().boxed()),
+                    LookupProgress::Found(found) => LookupProgress::Found(found),
+                    LookupProgress::Wait(wait) => LookupProgress::Wait(wait().boxed()),
                 });
             }
         };
         match attempt(lookup) {
-            Attempt::Found(Found::Reply(reply)) => Handled::Now(reply),
-            Attempt::Found(unfinished) => complete(|| std::future::ready(unfinished), log, origin),
-            Attempt::Wait(wait) => complete(wait, log, origin),
+            LookupProgress::Found(Found::Reply(reply)) => Handled::Now(reply),
+            LookupProgress::Found(unfinished) => complete(|| std::future::ready(unfinished), log, origin),
+            LookupProgress::Wait(wait) => complete(wait, log, origin),
         }
     }
 
@@ -141,7 +142,7 @@ impl Read {
         self,
         log: &AsyncLog,
         Origin { account, deadline, .. }: Origin<'_>,
-        attempt: impl FnOnce(Lookup) -> Attempt<BoxFuture<'static, Found>>,
+        attempt: impl FnOnce(Lookup) -> LookupProgress<BoxFuture<'static, Found>>,
     ) -> Handled {
         // R7: while a checkpoint loads, shards are at different LSNs. Only reads of one shard and name listings tolerate
         // that, and only in a log without atomic commits. Other reads fail if `loads` changes before they finish.
@@ -154,11 +155,11 @@ impl Read {
         };
         let loads = log.loads();
         let (passed, log, account) = (attempt(barrier), log.clone(), account.clone());
-        let has_passed = matches!(passed, Attempt::Found(_));
+        let has_passed = matches!(passed, LookupProgress::Found(_));
         let mut reply = async move {
             let found = match passed {
-                Attempt::Found(found) => found,
-                Attempt::Wait(waiting) => waiting.await,
+                LookupProgress::Found(found) => found,
+                LookupProgress::Wait(waiting) => waiting.await,
             };
             let barrier = match found {
                 Found::Passed(barrier) => barrier,
@@ -227,7 +228,7 @@ impl Read {
     /// Reads without yielding. The log must contain every record up to `barrier`.
     pub(crate) fn read_at_once(
         self,
-        view: View<'_, Whole>,
+        view: LogView<'_, Whole>,
         barrier: Reflects,
     ) -> Result<Reply, PlannedHeads> {
         let Reflects { lsn, served } = barrier;
@@ -293,7 +294,7 @@ fn complete<F: Future<Output = Found> + Send>(
 }
 
 /// An upper bound on the size of a listing. It is close enough to choose where the listing runs.
-fn count_roughly(view: View<'_, Whole>, prefix: &Prefix, after: &str, limit: u32) -> u32 {
+fn count_roughly(view: LogView<'_, Whole>, prefix: &Prefix, after: &str, limit: u32) -> u32 {
     let names = |part: &str, limit| view.names(part, Some(after), limit);
     let is_enough = |count: &u32| limit > *count && !page(prefix.parts(), *count, names).1;
     [SHORT_SHARDS, INLINE_SHARDS_MAX].into_iter().find(is_enough).unwrap_or(limit)

@@ -27,7 +27,7 @@ use crate::statement::{Delete, Grouping, GuardTest, Insert, Order, Select};
 use crate::table::{MARKER, Record, Shape, Table, marker_of};
 use crate::value::Value;
 
-type Attempt = Result<Option<Outcome>, SqlError>;
+type DirectResult = Result<Option<Outcome>, SqlError>;
 
 pub(crate) struct Direct<'a> {
     pub(crate) node: &'a mut Node,
@@ -54,7 +54,7 @@ impl Direct<'_> {
     }
 
     /// Reads a head, or an ascending range that fits in one scan and in `rows_max`.
-    pub(crate) async fn select(self, select: &Select, level: Consistency, rows_max: u64) -> Attempt {
+    pub(crate) async fn select(self, select: &Select, level: Consistency, rows_max: u64) -> DirectResult {
         let Some((key, shard, from, to)) = self.target(&select.filter, Role::Reader)? else {
             return Ok(None);
         };
@@ -115,7 +115,7 @@ impl Direct<'_> {
     }
 
     /// Appends one entry, or creates a shard with its marker.
-    pub(crate) async fn insert(self, name: &str, insert: &Insert) -> Attempt {
+    pub(crate) async fn insert(self, name: &str, insert: &Insert) -> DirectResult {
         let (Shape::Log, [.., last], 1..=2) = (self.table.shape, &*insert.rows, insert.rows.len()) else {
             return Ok(None);
         };
@@ -169,7 +169,7 @@ impl Direct<'_> {
     }
 
     /// A first write.
-    async fn create(self, insert: &Insert, shard: ShardName, row: Record) -> Attempt {
+    async fn create(self, insert: &Insert, shard: ShardName, row: Record) -> DirectResult {
         let Some(marker) = marker_of(&shard) else { return Ok(None) };
         let mut commit = self.new_commit().if_head(&shard, None).if_head(&marker, None);
         commit = commit.begin(&shard, seqno_of(seqno(&row)), self.table.shape.data(&row));
@@ -191,7 +191,7 @@ impl Direct<'_> {
     }
 
     /// Truncates a shard below its head. Concurrent appends cannot make this fail.
-    pub(crate) async fn delete(self, delete: &Delete) -> Attempt {
+    pub(crate) async fn delete(self, delete: &Delete) -> DirectResult {
         let Some((key, shard, from @ ..=0, to @ 0..)) = self.target(&delete.filter, Role::Writer)? else {
             return Ok(None);
         };

@@ -13,7 +13,7 @@ use crate::error::{SqlError, sqlstate};
 use crate::scalar::{Arguments, Scalar};
 use crate::statement::{Guard, GuardTest, Insert};
 use crate::table::{KEY, MARKER, Record, SEQNO, Shape, Table, primary_key_name};
-use crate::transaction::{Edit, Group, View};
+use crate::transaction::{Edit, Group, VisibleShard};
 use crate::value::Value;
 
 /// The memory that adding rows takes for each shard, besides its name: its group, its states and its buffered write.
@@ -134,7 +134,7 @@ impl Executor<'_> {
     }
 
     /// Adds the entry of a shard that has only one, unless it exists.
-    fn add_only(&mut self, view: &mut View, data: Bytes) -> Result<bool, SqlError> {
+    fn add_only(&mut self, view: &mut VisibleShard, data: Bytes) -> Result<bool, SqlError> {
         if view.span.is_some() {
             return Ok(false);
         }

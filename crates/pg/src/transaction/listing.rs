@@ -10,7 +10,7 @@ use headwater_protocol::{Consistency, ShardName};
 use headwater_shard_log::Pin;
 
 use super::pinned::Pinned;
-use super::{Group, Transaction, View};
+use super::{Group, Transaction, VisibleShard};
 use crate::error::{Cause, SqlError};
 use crate::filter::KeyRange;
 use crate::node::{Node, State};
@@ -117,7 +117,7 @@ impl Listing {
             let (entries, marker) = (self.view(transaction, entries)?, self.view(transaction, marker)?);
             let only_marker = || {
                 let owner = ShardName::new(&marker.as_ref()?.shard.as_str()[MARKERS.len()..]).ok()?;
-                Some(View::of(owner, State::Unwritten))
+                Some(VisibleShard::of(owner, State::Unwritten))
             };
             if let Some(entries) = entries.or_else(only_marker) {
                 let key =
@@ -135,7 +135,7 @@ impl Listing {
         &mut self,
         transaction: &Transaction,
         listed: Option<(ShardName, State)>,
-    ) -> Result<Option<View>, SqlError> {
+    ) -> Result<Option<VisibleShard>, SqlError> {
         let Some((name, state)) = listed else { return Ok(None) };
         if state.lsn() <= self.pinned.lsn
             && state.span().is_none()

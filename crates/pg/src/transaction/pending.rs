@@ -19,7 +19,7 @@ pub(crate) enum Edit {
 
 /// A shard as a transaction sees it.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
+pub(crate) struct VisibleShard {
     pub(crate) shard: ShardName,
     pub(crate) stored: State,
     /// The first and last seqno, if it has entries.
@@ -28,9 +28,9 @@ pub(crate) struct View {
     pub(crate) buffered_from: Option<i64>,
 }
 
-impl View {
-    pub(crate) fn of(shard: ShardName, stored: State) -> View {
-        View { shard, stored, span: stored.span(), buffered_from: None }
+impl VisibleShard {
+    pub(crate) fn of(shard: ShardName, stored: State) -> VisibleShard {
+        VisibleShard { shard, stored, span: stored.span(), buffered_from: None }
     }
 }
 
@@ -128,12 +128,12 @@ impl Pending {
     }
 
     /// The shard after these writes, which must fit `stored`.
-    pub(super) fn view(&self, shard: ShardName, stored: State) -> View {
+    pub(super) fn view(&self, shard: ShardName, stored: State) -> VisibleShard {
         let kept = stored.span().filter(|_| !self.is_cleared);
         let added = self.appended.len().checked_sub(1).map(|more| (self.first, self.first + more as i64));
         let span = kept.or(added).zip(added.or(kept));
         let span = span.map(|((lo, _), (_, head))| (lo.max(self.cut.unwrap_or(0)), head));
-        View { shard, stored, span, buffered_from: added.map(|(first, _)| first) }
+        VisibleShard { shard, stored, span, buffered_from: added.map(|(first, _)| first) }
     }
 
     pub(super) fn operations(&self, shard: &ShardName, operations: &mut Vec<Operation>) {

@@ -7,7 +7,7 @@ use headwater_protocol::text::Name;
 use headwater_protocol::{Consistency, Lsn, ShardName};
 
 use super::pinned::Pinned;
-use super::{Transaction, View};
+use super::{Transaction, VisibleShard};
 use crate::error::SqlError;
 use crate::node::{LogInstance, Node, State};
 use crate::rows::Held;
@@ -23,9 +23,9 @@ const READ_BYTES: usize = 128;
 /// The rows of a table that have the same key.
 pub(crate) struct Group {
     pub(crate) key: Bytes,
-    pub(crate) entries: View,
+    pub(crate) entries: VisibleShard,
     /// The marker's shard; `None` if it was not read or not listed.
-    pub(crate) marker: Option<View>,
+    pub(crate) marker: Option<VisibleShard>,
 }
 
 impl Group {
@@ -167,7 +167,7 @@ impl Transaction {
     }
 
     /// What the transaction sees of a shard whose current state is `state`.
-    pub(super) fn view(&self, shard: ShardName, mut state: State) -> Result<View, SqlError> {
+    pub(super) fn view(&self, shard: ShardName, mut state: State) -> Result<VisibleShard, SqlError> {
         let conflict = || SqlError::conflict(format_args!("shard {}", Name(shard.as_str())));
         if self.snapshot.is_some_and(|snapshot| state.lsn() > snapshot) {
             let is_new = || self.fully_seen.iter().any(|prefix| covers(prefix, shard.as_str()));
@@ -175,13 +175,13 @@ impl Transaction {
             state = earlier.ok_or_else(conflict)?;
         }
         match self.pending.get(&shard) {
-            None => Ok(View::of(shard, state)),
+            None => Ok(VisibleShard::of(shard, state)),
             Some(pending) if pending.fits(state) => Ok(pending.view(shard, state)),
             Some(_) => Err(conflict()),
         }
     }
 
-    fn remember(&mut self, view: &View, lsn: Lsn, account: &Account) -> Result<(), SqlError> {
+    fn remember(&mut self, view: &VisibleShard, lsn: Lsn, account: &Account) -> Result<(), SqlError> {
         if self.snapshot.is_none() && !self.validates() || self.seen.contains_key(&view.shard) {
             return Ok(());
         }

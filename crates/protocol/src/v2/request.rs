@@ -5,11 +5,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::commit::{Commit, Condition, Operation};
 use crate::feed::{FeedStart, codec as feed};
 use crate::frame::put_frame_start;
-use crate::internal::Hop;
+use crate::internal::{Hop, WriteAttempt};
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
-use crate::request_id::Attempt;
 use crate::response::count;
 use crate::retention::RetentionPolicy;
 use crate::shard_write::ShardWrite;
@@ -128,8 +127,8 @@ pub enum Request {
     },
     /// A write with a request id. Its response may be a [`Response::Recorded`](super::Response::Recorded). It needs
     /// [version 4](super::IDS_VERSION), and cannot be nested.
-    WithId(Box<(Attempt, Request)>),
-    /// The end of the RW's log, for [`Attempt::since`]. The response is that of a commit without effects. It needs
+    WithId(Box<(WriteAttempt, Request)>),
+    /// The end of the RW's log, for [`WriteAttempt::since`]. The response is that of a commit without effects. It needs
     /// [version 4](super::IDS_VERSION).
     LogEnd,
     /// A feed or a prefix watch with [marks](super::Response::Mark). A connection can have one. It needs access to the
@@ -295,7 +294,7 @@ impl RequestFrame {
     }
 
     /// Encodes the request as a [`Request::WithId`] of it.
-    pub fn encode_with_id(self, attempt: &Attempt, out: &mut BytesMut) {
+    pub fn encode_with_id(self, attempt: &WriteAttempt, out: &mut BytesMut) {
         let start = out.len();
         self.encode(out);
         wrap(out, start, WITH_ID, |out| attempt.put(out));
@@ -327,7 +326,7 @@ impl RequestFrame {
         let mut f = Fields(body.split_off(at));
         let plain = RequestFrame::decode(kind, id, body)?;
         let request = if wrapper == WITH_ID {
-            Request::WithId(Box::new((Attempt::take(&mut f)?, plain.request)))
+            Request::WithId(Box::new((WriteAttempt::take(&mut f)?, plain.request)))
         } else {
             Request::Forwarded(Box::new((Hop::take(&mut f)?, plain.request)))
         };
@@ -514,7 +513,8 @@ mod tests {
     #[test]
     fn a_forwarded_request_can_have_an_id_but_cannot_be_nested() {
         let forwarded = |hop: &Hop, request| Request::Forwarded(Box::new((hop.clone(), request)));
-        let with_id = |request| Request::WithId(Box::new((Attempt::first(RequestId::Generated(7)), request)));
+        let with_id =
+            |request| Request::WithId(Box::new((WriteAttempt::first(RequestId::Generated(7)), request)));
         let commit = || Request::Commit { commit: Commit::new(), mode: None };
         for hop in [Hop::ToAnyNode, Hop::ToRw(Author { user: "ann".into(), is_sql: true })] {
             for (request, is_valid, has_lists) in [

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, Served};
 use headwater_rdma::Transport;
-use headwater_shard_log::{Bounds, Query, View};
+use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{Bounds, Query};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 use tracing::{Instrument, debug_span};
@@ -63,7 +64,7 @@ pub enum Arrival {
 impl ReplicaState {
     /// Serves a query as of `arrival` or later, if that needs no waiting.
     #[inline]
-    pub fn serve_strong<Q: Query>(&self, view: View<'_, &Q>, arrival: Arrival) -> Option<Q::Output> {
+    pub fn serve_strong<Q: Query>(&self, view: LogView<'_, &Q>, arrival: Arrival) -> Option<Q::Output> {
         let upstream = self.current();
         let upstream = upstream.as_deref().filter(|_| ablations::shares())?;
         let mut levels = Levels::on(view.query().scope(), upstream);
@@ -171,7 +172,7 @@ impl ReplicaState {
     fn attempt<Q: Query>(
         &self,
         upstream: &Upstream,
-        view: View<'_, &Q>,
+        view: LogView<'_, &Q>,
         levels: &mut Levels<'_>,
         arrival: Arrival,
     ) -> Result<Q::Output, Blocked> {
@@ -203,7 +204,7 @@ impl ReplicaState {
     fn attempt_directly<Q: Query>(
         &self,
         upstream: &Upstream,
-        view: View<'_, &Q>,
+        view: LogView<'_, &Q>,
         levels: &mut Levels<'_>,
     ) -> Result<Q::Output, Blocked> {
         levels.starts_at_shard = true;
@@ -257,7 +258,7 @@ impl ReplicaState {
     #[inline]
     pub(crate) fn serve<Q: Query>(
         &self,
-        view: View<'_, &Q>,
+        view: LogView<'_, &Q>,
         levels: &mut Levels<'_>,
         source: Source,
         timestamp: impl Fn(usize) -> Option<Lsn>,
@@ -302,14 +303,14 @@ impl ReplicaState {
     }
 
     /// Serves from the state as it is now.
-    pub fn serve_applied<Q: Query>(&self, view: View<'_, &Q>, served: Served) -> Q::Output {
+    pub fn serve_applied<Q: Query>(&self, view: LogView<'_, &Q>, served: Served) -> Q::Output {
         let (response, _) = self.execute(view, served);
         self.stats.counts.add(served as usize, Q::reads(&response));
         response
     }
 
     #[inline(always)]
-    fn execute<Q: Query>(&self, view: View<'_, &Q>, served: Served) -> (Q::Output, Option<Bounds>) {
+    fn execute<Q: Query>(&self, view: LogView<'_, &Q>, served: Served) -> (Q::Output, Option<Bounds>) {
         let began = self.stats.counts.add(EXECUTED, 1).is_multiple_of(TIMED_ONE_IN).then(Instant::now);
         let result = view.execute(self.positions.applied.get(), served);
         if let Some(each) = began.and_then(|began| began.elapsed().checked_div(Q::reads(&result.0) as u32)) {

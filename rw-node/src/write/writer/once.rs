@@ -13,7 +13,7 @@ use headwater_wal::Prepared;
 use super::{Basis, Decided, State, Write, Writer};
 use crate::write::condition::CommitCondition;
 
-/// A request id, as the writer needs it. See [`Attempt`](headwater_protocol::request_id::Attempt).
+/// A request id, as the writer needs it. A client sends it in a `WriteAttempt`.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteId {
     pub(crate) kind: IdKind,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use headwater_protocol::commit::Condition;
 use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::internal::changed_names;
-use headwater_shard_log::{ShardLog, Snapshot, View, Whole};
+use headwater_shard_log::internal::{LogView, changed_names};
+use headwater_shard_log::{ShardLog, Snapshot, Whole};
 
 use super::State;
 
@@ -75,7 +75,7 @@ impl PrefixChecks {
     }
 
     /// Visits the next few shards. No record can be applied meanwhile.
-    pub(crate) fn step(&mut self, view: View<'_, Whole>) {
+    pub(crate) fn step(&mut self, view: LogView<'_, Whole>) {
         let Some(Check { prefix, since, search, began, .. }) = self.checks.get_mut(self.completed) else {
             return;
         };

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use headwater_client::{FeedStart, RetentionPolicy};
 use headwater_protocol::commit::Outcome;
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::internal::WriteAttempt;
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_protocol::v2::{Request, Response};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
@@ -22,7 +23,7 @@ fn write(action: Action, precondition: Option<Precondition>) -> Request {
 }
 
 fn with_id(id: RequestId, retried_since: Option<Lsn>) -> Request {
-    let mut attempt = Attempt::first(id);
+    let mut attempt = WriteAttempt::first(id);
     attempt.since = retried_since;
     attempt.is_retry = retried_since.is_some();
     Request::WithId(Box::new((attempt, write(Action::Delete, None))))

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promise::Promises;
-use headwater_failover::promotion::{
-    Attempt, Choice, Mode, Promise, Refusal, Request, Survey, awaits_successor,
-};
+use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request, Survey, awaits_successor};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::{Epoch, LastRecord};
 use uuid::Uuid;
@@ -115,7 +114,7 @@ impl Failover {
             request.unfit = reached.iter().map(address).collect();
         }
         let id = Uuid::from_u128(command as u128 + 1);
-        let attempt = match Attempt::plan(&request, Survey::new(self.views(state, reached)), id) {
+        let attempt = match PromotionAttempt::plan(&request, Survey::new(self.views(state, reached)), id) {
             Ok(attempt) => Arc::new(attempt),
             // Nothing has changed, and the command may run again.
             Err(refusal) => return Event::of(&refusal).map(|event| state.record(event)),

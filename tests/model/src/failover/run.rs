@@ -3,7 +3,8 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use headwater_failover::promotion::{Attempt, Mode, Promise};
+use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::promotion::{Mode, Promise};
 use headwater_protocol::order::Pledge;
 
 use super::membership::List;
@@ -39,7 +40,7 @@ pub(super) enum Round {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Driver {
     pub(super) mode: Mode,
-    pub(super) attempt: Arc<Attempt>,
+    pub(super) attempt: Arc<PromotionAttempt>,
     pub(super) promises: Vec<Arc<Promise>>,
     pub(super) round: Round,
     /// A digest of all responses, which determine `attempt` and `promises`. It does not depend on their order.

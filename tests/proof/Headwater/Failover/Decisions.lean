@@ -141,7 +141,7 @@ abbrev Config.IsQuorum (c : Config) (epoch : Nat) (voters : List Nat) (position 
 abbrev Config.HasOwner (c : Config) (epoch : Nat) (promised : List Nat) : Prop :=
   c.CanSplit → epoch / TERM % c.n ∈ promised
 
-/-- `Attempt::choose`, with any way to break a tie. -/
+/-- `PromotionAttempt::choose`, with any way to break a tie. -/
 abbrev MayChoose (c : Config) (epoch : Nat) (promised voters : List Nat) (position : Nat → Position) (i : Nat) : Prop :=
   epoch % TERM = 0 ∧ c.IsQuorum epoch voters position ∧ c.HasOwner epoch promised ∧ i ∈ voters ∧
   ∀ j ∈ voters, (position j).AtMost (position i)

@@ -13,7 +13,7 @@ may be a quarter too long. An RW counts as echoing its own clock, so any member 
 | `renew` | `QuorumLease::as_of_us` |
 | `grant` | `ShipState::echo_us` |
 | `promise`, `report` | `State::promise`, `Contact::silence` |
-| `accept` | `Attempt::choose`, `accept_promotion` |
+| `accept` | `PromotionAttempt::choose`, `accept_promotion` |
 | `serve` | The end of the wait in `accept_promotion` |
 -/
 

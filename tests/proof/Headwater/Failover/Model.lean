@@ -16,7 +16,7 @@ surveys: an attempt can start at any time, for any term, and a stale RW can run 
 | `attach`, `decline`, `detach` | `Follower::handshake`, `detach` |
 | `promise`, `release` | `Promises::promise`, `release` |
 | `report`, `accept` | `Follower::report`, `accept_promotion` |
-| `choose`, `refuse`, `abort` | `Attempt::choose`, `Steps::appoint`, `Steps::run` |
+| `choose`, `refuse`, `abort` | `PromotionAttempt::choose`, `Steps::appoint`, `Steps::run` |
 | `start` | `Wal::start_epoch`, `may_resume` |
 | `restart` | `Node::role_from_disk`, and `hand_over` for a step-down |
 -/

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_client::{Client, Commit, Options, Outcome, Promotion, ReadFrom, RetentionPolicy};
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::internal::WriteAttempt;
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::status::{Problem, ProblemKind, Role, cluster_problems};
 use headwater_protocol::v2::{Request, Response};
@@ -110,7 +111,7 @@ async fn every_write_works_through_one_ro_until_the_rw_is_reachable_again() {
     }
     let id = RequestId::Generated(7);
     let write = ShardWrite::new(&name, Action::Append("5".into()));
-    let mut retry = Attempt::first(id.clone());
+    let mut retry = WriteAttempt::first(id.clone());
     retry.since = Some(client.position());
     retry.is_retry = true;
     let (_, is_repeated) = client.with_id(Some(id)).write_shard(&write).await.unwrap();

@@ -4,7 +4,8 @@ use headwater_client::{ClientError, Effect, Outcome};
 use headwater_forward::Forwarder;
 use headwater_node::{Admitted, Operation, Origin, Reply, Sliced, Write, WriteTarget};
 use headwater_protocol::Error;
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::internal::WriteAttempt;
+use headwater_protocol::request_id::RequestId;
 
 use super::Call;
 
@@ -32,7 +33,7 @@ impl Call {
         let attempts = async {
             loop {
                 let identified =
-                    id.clone().map(Attempt::first).into_iter().fold(write.clone(), Write::with_id);
+                    id.clone().map(WriteAttempt::first).into_iter().fold(write.clone(), Write::with_id);
                 let admitted = self.admit(Operation::Write(identified, self.mode)).await?;
                 if let target @ WriteTarget { upstream: Some(_), .. } =
                     self.api.forwarder.target(deadline).await?

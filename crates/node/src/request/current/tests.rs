@@ -31,7 +31,7 @@ impl ReadSource for Reader {
         &self.2
     }
 
-    fn serve_now(&self, view: View<'_, &LookupQuery>, _: Consistency, _: Origin<'_>) -> Option<Found> {
+    fn serve_now(&self, view: LogView<'_, &LookupQuery>, _: Consistency, _: Origin<'_>) -> Option<Found> {
         Some(view.execute(Lsn::ZERO, Served::Rw).0)
     }
 

@@ -74,10 +74,11 @@ fn every_name_and_prefix_must_be_accessible() {
 
 #[test]
 fn i4_only_a_node_may_name_the_user_of_a_request_id() {
-    use headwater_protocol::request_id::{Attempt, RequestId};
+    use headwater_protocol::internal::WriteAttempt;
+    use headwater_protocol::request_id::RequestId;
 
     let key = |id: RequestId, user: &str, role| {
-        let write = Write::Truncate { shard: name("a"), cut: Seqno::ZERO }.with_id(Attempt::first(id));
+        let write = Write::Truncate { shard: name("a"), cut: Seqno::ZERO }.with_id(WriteAttempt::first(id));
         let write = admit(&gate(user, role, ""), Operation::Write(write, None)).ok()?;
         let Operation::Write(Write::Identified(write), _) = write else { unreachable!() };
         write.key().map(|(_, key)| u128::from_le_bytes(key))

@@ -1,8 +1,9 @@
 //! A write with a request id, and the key under which the id belongs to its user (I4).
 
 use aws_lc_rs::digest::{Context, SHA256};
+use headwater_protocol::internal::WriteAttempt;
 use headwater_protocol::receipt::{Fingerprint, IdKind, Key};
-use headwater_protocol::request_id::{Attempt, RequestId};
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, ShardWrite};
 
 use super::Write;
@@ -12,14 +13,14 @@ use super::Write;
 #[non_exhaustive]
 pub struct Identified {
     /// The id.
-    pub attempt: Attempt,
+    pub attempt: WriteAttempt,
     /// The write.
     pub write: Write,
 }
 
 impl Write {
     /// Adds a request id.
-    pub fn with_id(self, attempt: Attempt) -> Write {
+    pub fn with_id(self, attempt: WriteAttempt) -> Write {
         Write::Identified(Box::new(Identified { attempt, write: self }))
     }
 
