@@ -73,6 +73,7 @@ mod compat;
 #[doc(hidden)]
 pub mod internal;
 
+use std::convert::Infallible;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ use headwater_rdma::verbs::Request;
 use headwater_shard_log::ShardLog;
 use headwater_storage::Storage;
 use headwater_timestamp::Table;
-use headwater_wal::{Appender, EpochOptions, Flusher, LogState, OpenError, Wal, spawn_flusher};
+use headwater_wal::{Appender, DataDir, EpochOptions, Flusher, LogState, OpenError, Wal, spawn_flusher};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::JoinHandle;
@@ -117,6 +118,7 @@ use crate::replication::embedded::Embedded;
 use crate::replication::rdma_listener::{Rdma, RdmaListener};
 use crate::replication::replicas::Replicas;
 use crate::replication::ship::threads::ShipThreads;
+use crate::retention::timekeeper::Timekeeper;
 use crate::service::Rw;
 use crate::storage::RwLog;
 use crate::write::commit::{CommitSettings, Committer};
@@ -174,26 +176,15 @@ fn serve_epoch(
     archive: Option<Archive>,
 ) -> Result<EpochEnd, RwError> {
     // Declared first so that the data directory stays locked until everything else is dropped.
-    let (dir, log) = (initial.dir.clone(), initial.log.clone());
-    let timekeeper = retention::timekeeper::Timekeeper::open(&initial);
+    let dir = initial.dir.clone();
+    let log = initial.log.clone();
+    let timekeeper = Timekeeper::open(&initial);
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let needs_format = initial_format::prepare(&initial, config.log_format_max).map_err(OpenError::from)?;
-    let previous_end = initial.end;
-    let (wal, appender, log_region) = open_wal(config, initial, options)?;
-    let table_region = Region::create("headwater-timestamps", config.layout().words())?;
-    let entry_bytes_max = config.entry_bytes_max.as_u64() as usize;
-    let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max);
-    let writer = Arc::new(writer.with_memory(host.memory().clone()));
-    writer.gate.limit(config.log_format_max);
-    let committer =
-        Arc::new(new_committer(config, &wal, &log, &writer, &table_region).continuing(previous_end));
+    let WritePath { wal, committer, regions } = open_write_path(host, config, initial, options)?;
     let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
     // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
-    if let (Some(key), Some(1..)) = (&floor_key, dir.commit()?.map(CommitMode::replicas))
-        && !host.control().block_on(floor::record_start(&**key, &wal))
-    {
-        // Otherwise a setting would make every later epoch fail in the same way.
-        dir.pin_commit()?;
+    if !record_floor_or_pin_mode(host, &dir, &wal, floor_key.as_deref())? {
         return Ok(EpochEnd::SteppedDown { next_commit: None, state: None });
     }
     let members = open_members(host, config, &wal, &committer)?;
@@ -203,78 +194,28 @@ fn serve_epoch(
     if let Some(format) = needs_format {
         host.control().block_on(initial_format::write(&committer, format));
     }
-    let archiver = archive.clone().map(|archive| {
-        let archiver = Archiver::new(archive, wal.clone(), host.common.archive_every);
-        Arc::new(archiver.with_state(log.clone()).with_layers(storage.layers().cloned().unwrap_or_default()))
-    });
+    let archiver = archive.clone().map(|archive| new_archiver(host, archive, &committer, &storage));
     let keep_bytes = host.common.log_keep_bytes.as_u64();
     let role =
         RwLog { wal: wal.clone(), committer: committer.clone(), archiver: archiver.clone(), keep_bytes };
     let mut storage_threads = storage.start(host, Some(&dir), archive, Arc::new(role))?;
-    // Not on the control thread: the archiver's work grows with the clients' writes.
-    let archiving = archiver.clone().map(|archiver| host.runtime.spawn(async move { archiver.run().await }));
+    let archiving = archiver.clone().map(|archiver| start_archiver(host, archiver));
 
     // Opening the WAL waited for the previous epoch's leases to expire (E3), so listeners may open now.
     let stop = host.role_stop();
-    let closing = Stop::default();
     let socket = dir.path().join("rw.sock");
     let shm_listener = bind_shm_socket(&socket);
     let welcome = welcome(host, config, &wal, shm_listener.as_ref().map(|_| &*socket))?;
     let (fence, lost) = lease.map(|lease| Fence::new(lease, &committer, &members, &welcome)).unzip();
-    let pending_links = PendingLinks::default();
-    let verbs = start_rdma_listener(host, &pending_links)?;
-    let ship_threads = start_ship_threads(host, &committer)?;
-    let attacher = Arc::new(Attacher {
-        welcome,
-        wal: wal.clone(),
-        log_region,
-        table: table_region,
-        committer: committer.clone(),
-        stop: stop.clone(),
-        closing: closing.clone(),
-        pending_links,
-        standby: StandbyLinks::default(),
-        verbs,
-        is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
-        rdma_tos: host_settings(host).rdma_tos,
-        shippers: ship_threads.shippers(),
-        members,
-        promised_max: Default::default(),
-        refused_history: Default::default(),
-        corruption: Mutex::default(),
-        handshakes: Handshakes::new(config.embedded_max.into()),
-        layers: storage.sender(&stop),
-        memory: host.memory().clone(),
-        permits: host.places.clone(),
-        fence: fence.clone(),
-    });
+    let parts = AttacherParts { fence, welcome, members, regions };
+    let (ship_threads, attacher) = start_replication(host, config, &committer, &storage, &stop, parts)?;
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
-    let service = Arc::new(Rw {
-        log: committer.log.clone().into(),
-        committer: committer.clone(),
-        wal: wal.clone(),
-        attacher: attacher.clone(),
-        endpoints: host.doors.clone(),
-        identity: host.identity.clone(),
-        configured_addresses: configured_addresses(host).to_vec(),
-        counters: Arc::default(),
-        health: HealthProbe::of(host),
-        timer: host.timer,
-        stop: stop.clone(),
-        fence,
-        archive: archiver.clone(),
-        storage,
-        retention: retention::progress::Progress::new(config.retention_every.is_none()),
-        timekeeper,
-        producers: erasure::ProducerSearch::new(host.runtime.handle().clone()),
-        handover: Mutex::default(),
-        next_commit: Default::default(),
-    });
+    let service = new_service(host, config, &attacher, archiver.clone(), storage, timekeeper);
     let read_lease_timer = host.control().spawn(committer.clone().expire_read_leases());
     let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every));
     let tasks = BackgroundTasks::spawn(host, &service, lost, floor_key.clone());
 
-    host.serve(server, service.clone(), entry_bytes_max, &stop)?;
+    host.serve(server, service.clone(), entry_bytes_max(config), &stop)?;
     let next_commit = service.requested_commit();
     drop(service);
 
@@ -286,34 +227,56 @@ fn serve_epoch(
     // The timer must outlive the drain, which may wait for a read lease to expire.
     read_lease_timer.abort();
     flusher.stop();
-    detach_replicas(&committer.replicas, &closing, drained);
+    detach_replicas(&committer.replicas, &attacher.closing, drained);
     drop(ship_threads);
     if let Some(key) = floor_key {
         host.control().block_on(floor::record_end(&*key, &wal, acknowledged, next_commit.is_none()));
     }
-    attacher.standby.close_all();
-    attacher.verbs.shut_down();
-    if let Some(thread) = shm_thread {
-        stop_shm_listener(thread, &socket);
-    }
+    close_listeners(&attacher, shm_thread, &socket);
     // Stop these after the ROs have detached, so that a slow read of a history file cannot delay a handover.
     storage_threads.stop();
-    // The next RW continues the archive, but after a shutdown there may be none.
-    if let Some(archiver) = archiver.filter(|_| host.stop.is_stopped()) {
-        // Release the leader key in the background, so that failover and the last upload do not wait for each other.
-        if let Some(key) = key {
-            host.control().spawn(async move { key.release().await });
-        }
-        finish_archive(host, &wal, &archiver);
-    }
-    if let Some(archiving) = archiving {
-        archiving.abort();
-    }
+    stop_archiver(host, &wal, archiver, archiving, key.as_ref());
     if host.stop.is_stopped() {
         return Ok(EpochEnd::Stopped);
     }
     let state = drained.then(|| FinalState::after(last, &committer)).flatten();
     Ok(EpochEnd::SteppedDown { next_commit, state })
+}
+
+fn entry_bytes_max(config: &Config) -> usize {
+    config.entry_bytes_max.as_u64() as usize
+}
+
+/// What orders, stores and commits the writes of an epoch.
+struct WritePath {
+    wal: Arc<Wal>,
+    committer: Arc<Committer>,
+    regions: Regions,
+}
+
+/// The shared memory that the RW exports to its replicas.
+struct Regions {
+    table: Arc<Region>,
+    log: Arc<Region>,
+}
+
+/// Starts a new epoch in the WAL, and builds the writer and the committer on it. Nothing is flushed yet.
+fn open_write_path(
+    host: &Host,
+    config: &Config,
+    initial: LogState,
+    options: &EpochOptions,
+) -> Result<WritePath, RwError> {
+    let log = initial.log.clone();
+    let previous_end = initial.end;
+    let (wal, appender, log_region) = open_wal(config, initial, options)?;
+    let table_region = Region::create("headwater-timestamps", config.layout().words())?;
+    let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max(config));
+    let writer = Arc::new(writer.with_memory(host.memory().clone()));
+    writer.gate.limit(config.log_format_max);
+    let committer =
+        Arc::new(new_committer(config, &wal, &log, &writer, &table_region).continuing(previous_end));
+    Ok(WritePath { wal, committer, regions: Regions { table: table_region, log: log_region } })
 }
 
 /// Opens the WAL in a new epoch, with its ring buffer in shared memory.
@@ -356,6 +319,24 @@ fn new_committer(
     Committer::new(writer.clone(), table, log.clone(), replicas, wal.clone(), settings)
 }
 
+/// Records the election floor in etcd if this epoch weakens the stored commit mode to `local` (F22).
+/// Returns whether the epoch may go on.
+fn record_floor_or_pin_mode(
+    host: &Host,
+    dir: &DataDir,
+    wal: &Wal,
+    floor_key: Option<&dyn LeaderKey>,
+) -> Result<bool, RwError> {
+    if let (Some(key), Some(1..)) = (floor_key, dir.commit()?.map(CommitMode::replicas))
+        && !host.control().block_on(floor::record_start(key, wal))
+    {
+        // Otherwise a setting would make every later epoch fail in the same way.
+        dir.pin_commit()?;
+        return Ok(false);
+    }
+    Ok(true)
+}
+
 /// Loads the member list and persists the default commit mode.
 fn open_members(
     host: &Host,
@@ -364,7 +345,8 @@ fn open_members(
     committer: &Committer,
 ) -> Result<Arc<Members>, RwError> {
     let dir = wal.dir();
-    let (name, address) = (host.common.name.clone(), host.address.clone());
+    let name = host.common.name.clone();
+    let address = host.address.clone();
     let own = Member { node: dir.node(), name, address, counts: false };
     let (needed, before) = (config.commit.replicas(), dir.commit()?);
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
@@ -410,6 +392,17 @@ fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, 
     spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed).map_err(io_error("cannot start the flusher"))
 }
 
+fn new_archiver(host: &Host, archive: Archive, committer: &Committer, storage: &Storage) -> Arc<Archiver> {
+    let archiver = Archiver::new(archive, committer.wal.clone(), host.common.archive_every);
+    let layers = storage.layers().cloned().unwrap_or_default();
+    Arc::new(archiver.with_state(committer.log.clone()).with_layers(layers))
+}
+
+/// The archiver does not run on the control thread, because its work grows with the clients' writes.
+fn start_archiver(host: &Host, archiver: Arc<Archiver>) -> JoinHandle<Infallible> {
+    host.runtime.spawn(async move { archiver.run().await })
+}
+
 /// The socket through which local ROs get shared memory. Without it, they use another transport.
 fn bind_shm_socket(socket: &Path) -> Option<UnixListener> {
     // This process holds the data directory's lock, so an existing socket is stale.
@@ -451,6 +444,53 @@ fn welcome(host: &Host, config: &Config, wal: &Wal, shm_socket: Option<&Path>) -
     })
 }
 
+/// What the earlier steps of the start-up contribute to the [`Attacher`].
+struct AttacherParts {
+    fence: Option<Arc<Fence>>,
+    welcome: Welcome,
+    members: Arc<Members>,
+    regions: Regions,
+}
+
+/// Starts the RDMA listener and the threads that ship the log. The [`Attacher`] connects replicas to them.
+fn start_replication(
+    host: &Host,
+    config: &Config,
+    committer: &Arc<Committer>,
+    storage: &Storage,
+    stop: &Stop,
+    parts: AttacherParts,
+) -> Result<(ShipThreads, Arc<Attacher>), RwError> {
+    let pending_links = PendingLinks::default();
+    let verbs = start_rdma_listener(host, &pending_links)?;
+    let ship_threads = start_ship_threads(host, committer)?;
+    let attacher = Arc::new(Attacher {
+        welcome: parts.welcome,
+        wal: committer.wal.clone(),
+        log_region: parts.regions.log,
+        table: parts.regions.table,
+        committer: committer.clone(),
+        stop: stop.clone(),
+        closing: Stop::default(),
+        pending_links,
+        standby: StandbyLinks::default(),
+        verbs,
+        is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
+        rdma_tos: host_settings(host).rdma_tos,
+        shippers: ship_threads.shippers(),
+        members: parts.members,
+        promised_max: Default::default(),
+        refused_history: Default::default(),
+        corruption: Mutex::default(),
+        handshakes: Handshakes::new(config.embedded_max.into()),
+        layers: storage.sender(stop),
+        memory: host.memory().clone(),
+        permits: host.places.clone(),
+        fence: parts.fence,
+    });
+    Ok((ship_threads, attacher))
+}
+
 /// Accepts RDMA connections and passes each to the handshake that expects its token.
 fn start_rdma_listener(host: &Host, pending_links: &PendingLinks) -> Result<RdmaListener, RwError> {
     let pending_links = pending_links.clone();
@@ -474,6 +514,38 @@ fn start_ship_threads(host: &Host, committer: &Committer) -> Result<ShipThreads,
 
 fn start_shm_listener(listener: UnixListener, attacher: Arc<Attacher>) -> thread::JoinHandle<()> {
     thread::spawn(move || attach::accept_local(listener, &attacher))
+}
+
+/// Builds the service that the client sessions call.
+fn new_service(
+    host: &Host,
+    config: &Config,
+    attacher: &Arc<Attacher>,
+    archiver: Option<Arc<Archiver>>,
+    storage: Storage,
+    timekeeper: Timekeeper,
+) -> Arc<Rw> {
+    Arc::new(Rw {
+        log: attacher.committer.log.clone().into(),
+        committer: attacher.committer.clone(),
+        wal: attacher.wal.clone(),
+        attacher: attacher.clone(),
+        endpoints: host.doors.clone(),
+        identity: host.identity.clone(),
+        configured_addresses: configured_addresses(host).to_vec(),
+        counters: Arc::default(),
+        health: HealthProbe::of(host),
+        timer: host.timer,
+        stop: attacher.stop.clone(),
+        fence: attacher.fence.clone(),
+        archive: archiver,
+        storage,
+        retention: retention::progress::Progress::new(config.retention_every.is_none()),
+        timekeeper,
+        producers: erasure::ProducerSearch::new(host.runtime.handle().clone()),
+        handover: Mutex::default(),
+        next_commit: Default::default(),
+    })
 }
 
 /// Tasks that run while the RW serves clients.
@@ -559,6 +631,15 @@ fn detach_replicas(replicas: &Replicas, closing: &Stop, drained: bool) {
     replicas.shut_down();
 }
 
+/// Closes the standby links, and the listeners for RDMA and shared memory.
+fn close_listeners(attacher: &Attacher, shm_thread: Option<thread::JoinHandle<()>>, socket: &Path) {
+    attacher.standby.close_all();
+    attacher.verbs.shut_down();
+    if let Some(thread) = shm_thread {
+        stop_shm_listener(thread, socket);
+    }
+}
+
 /// Wakes the listener with a connection, joins it and removes its socket.
 ///
 /// If the socket file was deleted, the thread cannot be woken and ends with the process.
@@ -575,6 +656,27 @@ fn stop_shm_listener(thread: thread::JoinHandle<()>, socket: &Path) {
         Err(error) => {
             warn!(%error, socket = %socket.display(), "the shared memory socket was deleted")
         }
+    }
+}
+
+/// Ends the archiver's task. During a shutdown, it first archives the rest of the log.
+fn stop_archiver(
+    host: &Host,
+    wal: &Wal,
+    archiver: Option<Arc<Archiver>>,
+    archiving: Option<JoinHandle<Infallible>>,
+    key: Option<&Arc<dyn LeaderKey>>,
+) {
+    // The next RW continues the archive, but after a shutdown there may be none.
+    if let Some(archiver) = archiver.filter(|_| host.stop.is_stopped()) {
+        // Release the leader key in the background, so that failover and the last upload do not wait for each other.
+        if let Some(key) = key.cloned() {
+            host.control().spawn(async move { key.release().await });
+        }
+        finish_archive(host, wal, &archiver);
+    }
+    if let Some(archiving) = archiving {
+        archiving.abort();
     }
 }
 
