@@ -311,8 +311,8 @@ impl Applier {
             && let Some(received) = self.held.pending.pop_front()
         {
             self.pending_changes -= changes(&received.record);
-            let (last, lsn) = (received.last_record(), received.end);
-            debug_assert!(self.held.applied.lsn <= received.start && lsn <= committed);
+            let last = received.last_record();
+            assert_may_apply(&received, self.held.applied.lsn, self.receiver.received(), committed);
             self.quota.pending -= received.record.entries_memory();
             apply(received, log, self.consistency_point, self.selection.as_ref())?;
             self.held.applied = last;
@@ -323,6 +323,24 @@ impl Applier {
         }
         self.quota.end(log, moved);
         Ok(moved)
+    }
+}
+
+/// S3, checked in release builds too: a replica has no undo, so it must stop rather than apply a wrong record.
+#[inline]
+fn assert_may_apply(record: &Received<AnyRecord>, applied: Lsn, verified: Lsn, committed: Lsn) {
+    #[cold]
+    #[inline(never)]
+    fn fail(record: &Received<AnyRecord>, applied: Lsn, verified: Lsn, committed: Lsn) -> ! {
+        panic!(
+            "the apply gate (S3) rejects the record from LSN {} to {}: the log is applied up to {applied}, \
+             verified up to {verified} and committed up to {committed}. This is a bug; please report it",
+            record.start, record.end
+        );
+    }
+
+    if record.start < applied || record.end > verified || record.end > committed {
+        fail(record, applied, verified, committed);
     }
 }
 

@@ -95,6 +95,50 @@ fn s3_a_high_commit_lsn_over_bytes_of_another_epoch_applies_nothing() {
     let _ = start;
 }
 
+/// An applier that has applied one append, and holds a second one that is not committed yet.
+fn applier_with_a_pending_record(rw: &mut Rw, log: &ShardLog) -> Applier {
+    let first = rw.append(0);
+    let second = rw.append(1);
+    let mut applier = rw.applier(rw.wal.history());
+    applier.step(second, first, false, log).unwrap();
+    assert_eq!(applier.held.pending.len(), 1);
+    applier
+}
+
+#[test]
+#[should_panic(expected = "the apply gate (S3)")]
+fn the_apply_gate_stops_at_a_record_that_the_link_has_not_verified() {
+    let mut rw = Rw::new();
+    let log = ShardLog::new();
+    let (held, _) = applier_with_a_pending_record(&mut rw, &log).close();
+    let ReplicationPosition { applied, received } = held.position();
+    // The next link continues after the applied record, so it knows nothing of the pending one.
+    let history = rw.wal.history().clone();
+    let receiver = Receiver::new(rw.words.clone(), 0, RING_BYTES, history, applied.lsn, applied.chain);
+    let _ = Applier::new(receiver, held, Lsn::ZERO, None).step(applied.lsn, received.lsn, false, &log);
+}
+
+#[test]
+#[should_panic(expected = "the apply gate (S3)")]
+fn the_apply_gate_stops_at_a_record_that_is_already_applied() {
+    let mut rw = Rw::new();
+    let log = ShardLog::new();
+    let mut applier = applier_with_a_pending_record(&mut rw, &log);
+    applier.held.applied = applier.held.position().received;
+    let end = applier.received();
+    let _ = applier.step(end, end, false, &log);
+}
+
+/// `step` takes only committed records from its queue, so this calls the assertion itself.
+#[test]
+#[should_panic(expected = "the apply gate (S3)")]
+fn the_apply_gate_stops_at_a_record_past_the_commit_lsn() {
+    let mut rw = Rw::new();
+    let applier = applier_with_a_pending_record(&mut rw, &ShardLog::new());
+    let applied = applier.applied().lsn;
+    assert_may_apply(&applier.held.pending[0], applied, applier.received(), applied);
+}
+
 #[test]
 fn s2_a_record_that_does_not_verify_is_waited_for() {
     let mut rw = Rw::new();
