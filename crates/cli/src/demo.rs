@@ -127,7 +127,7 @@ async fn show(out: Output, args: &DemoArgs) -> Result<(LocalCluster, Option<Repl
     let mut nodes = LocalCluster::start_with_flags(&std::env::temp_dir(), "demo", &ros, &flags).await?;
     match exercise(out, args, &logs, &nodes).await {
         Ok((replica, exit)) => Ok((nodes, replica, exit)),
-        // A node that ended is the reason for whatever else went wrong.
+        // If a node has exited, that explains any other failure.
         Err(failure) => Err(nodes.check_alive().err().map_or(failure, Failure::from)),
     }
 }
@@ -215,7 +215,7 @@ async fn watch(out: Output, ros: &[Connection], ledger: &Arc<Ledger>, seconds: u
     while started.elapsed() < Duration::from_secs(seconds) {
         look.tick().await;
         for ro in ros {
-            // An RO that gives no status shows in the reads' errors.
+            // An RO that does not respond also causes read errors, which are reported.
             if let Ok(status) = ro.status(DEADLINE).await {
                 lag.look(&status);
             }

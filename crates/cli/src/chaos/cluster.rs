@@ -26,14 +26,14 @@ use super::strace::{Injection, Tracer};
 use super::tls::Credentials;
 use super::{ChaosArgs, files};
 
-/// By which transport each attaches while it is an RO.
+/// The transport that each node uses while it is an RO.
 const TRANSPORTS: [&str; 4] = ["shm", "shm", "tcp", "tcp"];
 /// Each node's `offload_above`, and a clone's.
 const OFFLOAD_ABOVE: [&str; NODES_MAX] = ["0", "64KiB", "0", "off", "0"];
-/// The node on the disk that can be filled, and how large that is.
+/// The node whose disk can be filled, and the size of that disk.
 const ON_SMALL_DISK: usize = 1;
 const SMALL_DISK_BYTES: u64 = 64 << 20;
-/// How long a node's right lasts. Long enough for a busy machine, short enough for many faults in a minute.
+/// The nodes' `lease`. It is long enough for a busy machine, and short enough for many faults in a minute.
 pub(super) const LEASE: Duration = Duration::from_millis(200);
 /// The TTL of the etcd leader lease.
 pub(super) const ETCD_TTL: Duration = Duration::from_secs(2);
@@ -44,25 +44,25 @@ const NODES_MAX: usize = TRANSPORTS.len() + 1;
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) endpoints: Endpoints,
-    /// The network before each, by which the others know it. Clients do not go by it, unless they are told of the RW by an RO.
+    /// The proxy in front of each node, whose address the other nodes know. Clients use it only when an RO redirects them.
     proxies: Vec<Arc<Proxy>>,
     etcd: Option<EtcdProcess>,
-    /// The network between each node and etcd.
+    /// The proxy between each node and etcd.
     etcd_proxies: Vec<Proxy>,
     credentials: Option<Credentials>,
     /// Whether `strace` works here, once that was checked.
     strace: OnceCell<Result<(), String>>,
-    /// Opens the network before a node that was started, once it listens.
+    /// The task that opens a started node's proxy once the node listens.
     opens: [Option<JoinHandle<()>>; NODES_MAX],
     paused: [bool; NODES_MAX],
     /// Whether the present process was started with tcp instead of its own transport.
     forced_tcp: [bool; NODES_MAX],
-    /// Whether the node is to run: one that does not, and should, exited unexpectedly.
+    /// Whether each node should be running. If such a node is not, it has exited unexpectedly.
     running: [bool; NODES_MAX],
-    /// Who did, in words, since that was asked last.
+    /// Descriptions of the unexpected exits that have not been reported yet.
     ended: Vec<String>,
     disk: Result<SmallDisk, String>,
-    /// Where the nodes' folders are, and the archive.
+    /// The directory that holds the nodes' directories and the archive.
     dir: PathBuf,
     lease_reads: LeaseReadTally,
     commit: CommitMode,
@@ -120,7 +120,7 @@ impl Cluster {
             .set("transport", transport)
             .set("commit", self.commit)
             .set("lease", format!("{}ms", LEASE.as_millis()))
-            // So small that within a minute nodes begin from checkpoints, and are left behind by the log.
+            // With such small sizes, nodes soon start from checkpoints and fall behind the oldest segment.
             .set("checkpoint-bytes", "512KiB")
             .set("log-keep-bytes", "1MiB")
             .set("evict-above", "64KiB")
@@ -188,13 +188,13 @@ impl Cluster {
         self.lease_reads.total()
     }
 
-    /// Starts them for the first time.
+    /// Starts the nodes for the first time.
     pub(super) async fn start(&mut self) -> Result<(), String> {
         for i in 0..self.nodes.len() {
             self.spawn(i);
             self.nodes[i].serves().await?;
         }
-        // From here on each goes on from what it has; and one that has lost it joins again.
+        // From now on, a node restarts from its data directory, or joins again if it has lost its data.
         for i in 0..self.nodes.len() {
             let other = self.proxies[(i + 1) % self.proxies.len()].address();
             self.nodes[i].join(other);
@@ -202,7 +202,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills it as a crash would, unless it exited unexpectedly.
+    /// Kills a node as a crash would, unless it has already exited unexpectedly.
     pub(super) fn kill(&mut self, node: usize) {
         if self.running[node] && !self.nodes[node].is_running() {
             self.ended.push(format!("{} exited unexpectedly", self.nodes[node].name()));
@@ -249,7 +249,7 @@ impl Cluster {
         self.etcd.as_mut().ok_or_else(|| "this run has no etcd".into())
     }
 
-    /// Starts it again, and waits for nothing.
+    /// Starts a node, without waiting until it serves.
     pub(super) fn spawn(&mut self, node: usize) {
         self.nodes[node].spawn();
         self.running[node] = true;
@@ -262,7 +262,7 @@ impl Cluster {
         }));
     }
 
-    /// The same, cut off from all other nodes, but not from clients.
+    /// Starts a node that is cut off from all other nodes, but not from clients.
     pub(super) fn spawn_cut_off(&mut self, node: usize) {
         self.nodes[node].spawn();
         self.running[node] = true;
@@ -302,7 +302,7 @@ impl Cluster {
         self.nodes[0].unset("peers").join(self.proxies[1].address());
     }
 
-    /// Stops it where it is, if it has not ended by itself.
+    /// Pauses a node's process, unless it has exited.
     pub(super) fn pause(&mut self, node: usize) {
         if self.nodes[node].is_running() {
             self.nodes[node].pause();
@@ -310,7 +310,7 @@ impl Cluster {
         }
     }
 
-    /// Lets it go on.
+    /// Resumes a node, if it is paused.
     pub(super) fn resume(&mut self, node: usize) {
         if self.paused[node] {
             self.nodes[node].resume();
@@ -318,7 +318,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the network before a node, if it listens there.
+    /// Sets the mode of a node's proxy, if the node is listening.
     pub(super) fn set_network(&self, node: usize, mode: Mode) {
         if self.proxies[node].mode() != Mode::Refused {
             self.proxies[node].set(mode);
@@ -337,7 +337,7 @@ impl Cluster {
         self.etcd_proxies[node].set(mode);
     }
 
-    /// Connections that went by the network before a node so far.
+    /// The number of connections that a node's proxy has accepted.
     pub(super) fn connections(&self, node: usize) -> usize {
         self.proxies[node].accepted()
     }
@@ -352,7 +352,7 @@ impl Cluster {
         self.disk.as_ref().map(|disk| (disk.path(), ON_SMALL_DISK))
     }
 
-    /// The nodes, in an order drawn anew, but for one.
+    /// All nodes except `than`, in a random order.
     pub(super) fn others(&self, than: usize, rng: &mut fastrand::Rng) -> Vec<usize> {
         let mut others: Vec<_> = (0..self.nodes.len()).filter(|node| *node != than).collect();
         rng.shuffle(&mut others);
@@ -364,7 +364,7 @@ impl Cluster {
         self.etcd_proxies.iter().for_each(|proxy| proxy.set(Mode::Open));
         for node in 0..self.nodes.len() {
             if self.running[node] && self.opens[node].is_none() {
-                // It was cut off from its start on.
+                // The node has been cut off since it started.
                 self.proxies[node].set(Mode::Open);
             }
             self.set_network(node, Mode::Open);
@@ -383,7 +383,7 @@ impl Cluster {
         }
     }
 
-    /// Which nodes were found to have ended by themselves since this was asked last.
+    /// Describes the unexpected exits since the previous call.
     pub(super) fn ended(&mut self) -> Vec<String> {
         std::mem::take(&mut self.ended)
     }
@@ -402,7 +402,7 @@ impl Cluster {
         archive(&self.dir)
     }
 
-    /// A client that reaches every node directly, and whatever it learns from them.
+    /// A client whose seed addresses bypass the proxies. It also uses the addresses that the nodes report.
     pub(super) fn client(&self) -> Client {
         Client::of(Options {
             nodes: self.nodes.iter().map(|node| node.address().to_owned()).collect(),
@@ -422,7 +422,7 @@ async fn start_etcd(dir: &Path) -> Result<EtcdProcess, String> {
     Ok(etcd)
 }
 
-/// Where the nodes keep their archive, in a folder that must be there.
+/// The location of the nodes' archive, in a directory that must exist.
 pub(super) fn archive(dir: &Path) -> PathBuf {
     dir.join("archive")
 }

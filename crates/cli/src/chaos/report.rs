@@ -11,17 +11,17 @@ use crate::exit::Exit;
 use crate::output::{Output, Verdict};
 use crate::units;
 
-/// Violations that are put into words.
+/// The most violations that a report describes.
 const VIOLATIONS_SHOWN: usize = 20;
 
-/// How a run went.
+/// The results of a run.
 #[derive(Serialize)]
 pub(super) struct Report {
-    /// What the faults were drawn from.
+    /// The seed of the fault schedule.
     pub(super) seed: u64,
-    /// How long it took.
+    /// The duration of the run.
     pub(super) seconds: f64,
-    /// What writes waited for.
+    /// The commit mode.
     commit: CommitMode,
     /// Whether the ROs requested read leases.
     read_lease: bool,
@@ -40,9 +40,9 @@ pub(super) struct Report {
     pub(super) archive_read_bytes: u64,
     /// The objects that prunes deleted from the archive.
     pub(super) pruned_objects: u64,
-    /// How often each fault was inflicted.
+    /// How often each fault was injected.
     pub(super) faults: BTreeMap<Fault, u64>,
-    /// Faults that cannot be had here, and why.
+    /// The faults that are unavailable on this machine, and why.
     pub(super) skipped: BTreeMap<Fault, String>,
     /// What the clients did.
     operations: Operations,
@@ -52,7 +52,7 @@ pub(super) struct Report {
     pub(super) atomic: atomic::Counts,
     /// Nodes promoted because the RW was lost, or seemed to be.
     pub(super) promotions: u64,
-    /// Orderly changes of the RW.
+    /// The number of switchovers.
     pub(super) switchovers: u64,
     /// Promotions and switchovers that did not happen.
     pub(super) promotions_refused: u64,
@@ -62,23 +62,23 @@ pub(super) struct Report {
     pub(super) transport_switches: u64,
     /// Nodes that were killed at the chosen file operation.
     pub(super) file_operation_kills: u64,
-    /// Acknowledged writes that are not there at the end.
+    /// Acknowledged writes that are missing at the end.
     pub(super) lost_writes: u64,
-    /// Answers that are older than what had been answered before they were asked for.
+    /// Responses that are older than one that was received before their request was sent.
     stale_strong_reads: u64,
-    /// Nodes that hold something else than the RW at the end.
+    /// Nodes whose contents differ from the RW's at the end.
     pub(super) diverged: u64,
-    /// Whatever else no history of a shard log can have.
+    /// All other violations in the clients' history.
     other_violations: u64,
-    /// Some of all these, in words.
+    /// Descriptions of the first violations, of any kind.
     violations: Vec<String>,
-    /// The few calls that show the first of them.
+    /// The few calls that demonstrate the first violation.
     case: Option<Case>,
-    /// How often a node set its files aside and began anew.
+    /// How often a node quarantined its files and resynchronized.
     pub(super) rebuilt: u64,
-    /// How often of these because it held what its RW did not.
+    /// How many of those quarantines happened because the node had records that the RW lacked.
     pub(super) rebuilt_diverged: u64,
-    /// Nodes that ended without having been told to.
+    /// Nodes that exited unexpectedly.
     pub(super) ended_by_themselves: Vec<String>,
     /// The longest time in which no write was acknowledged, ms.
     pub(super) without_writes_ms_max: u64,
@@ -86,7 +86,7 @@ pub(super) struct Report {
     pub(super) writes_resumed_ms_max: BTreeMap<Fault, u64>,
     /// What the cluster did not do in time.
     pub(super) stuck: Option<String>,
-    /// Where logs, files and history are kept, if it was not right.
+    /// Where the logs, files and history are kept, if the run failed.
     pub(super) kept_in: Option<String>,
 }
 
@@ -129,7 +129,7 @@ impl Operations {
 }
 
 impl Report {
-    /// Before anything was done.
+    /// The report of a run that has not started.
     pub(super) fn new(seed: u64, args: &ChaosArgs) -> Report {
         Report {
             seed,
@@ -175,7 +175,7 @@ impl Report {
         self.etcd || self.election_timeout_ms.is_some()
     }
 
-    /// Takes over what the history says by now.
+    /// Records the result of the latest check of the history.
     pub(super) fn judged(&mut self, counts: Counts, violations: &[Violation], case: Option<Case>) {
         let Counts { committed, mismatched, refused, unknown, strong_reads, weak_reads } = counts;
         self.operations = Operations { committed, mismatched, unknown, refused, strong_reads, weak_reads };
@@ -195,12 +195,12 @@ impl Report {
         self.violations(violations.iter().map(ToString::to_string));
     }
 
-    /// Puts some into words.
+    /// Adds descriptions of violations, up to the limit.
     pub(super) fn violations(&mut self, more: impl Iterator<Item = String>) {
         self.violations.extend(more.take(VIOLATIONS_SHOWN));
     }
 
-    /// The first of them.
+    /// The description of the first violation.
     pub(super) fn first_violation(&self) -> &str {
         self.violations.first().map_or("", String::as_str)
     }
@@ -211,7 +211,7 @@ impl Report {
         wrong.iter().all(|count| *count == 0)
     }
 
-    /// The exit code that says so.
+    /// The exit code for the run's result.
     pub(super) fn exit(&self) -> Exit {
         if !self.is_right() {
             Exit::Damaged
@@ -222,7 +222,7 @@ impl Report {
         }
     }
 
-    /// For people: what was done, and whether it was right.
+    /// The report as text: what the run did, and whether it passed.
     pub(super) fn people(&self, out: Output) -> String {
         let mut table = out.table(["verified", "result"], &[]);
         let mut row = |what: &str, wrong: u64, text: String| {

@@ -25,7 +25,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Generates them in the new directory `dir`.
+    /// Generates the credentials in the new directory `dir`.
     pub(super) fn generate(dir: &Path) -> Result<Credentials, Box<dyn Error>> {
         let mut params = CertificateParams::new([])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

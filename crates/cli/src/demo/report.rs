@@ -13,20 +13,20 @@ use crate::units;
 use headwater_harness::bench::load::{Measured, Summary};
 use headwater_harness::cluster::{LocalCluster, Member};
 
-/// How a demo went.
+/// The results of a demo.
 #[derive(Serialize)]
 pub(crate) struct Report {
-    /// The folder that was imported; none if the built-in logs were.
+    /// The imported directory; `None` for the built-in logs.
     dir: Option<String>,
-    /// Shards of the import that are wholly in the cluster. The workload's own (`demo/…`) are not counted.
+    /// The shards that were imported completely. The workload's own (`demo/…`) are not counted.
     shards: u64,
     /// Entries of these shards.
     entries: u64,
-    /// How long it wrote and read.
+    /// The duration of the workload.
     seconds: u64,
     /// Whether the ROs requested read leases.
     read_lease: bool,
-    /// Compare-and-sets a second.
+    /// Compare-and-sets per second.
     cas_per_s: f64,
     /// Compare-and-sets.
     cas: Summary,
@@ -36,19 +36,19 @@ pub(crate) struct Report {
     eventual: Summary,
     /// Reads on the ROs by how they were served.
     served: Served,
-    /// Round trips to the RW for each strong read; none if there was none.
+    /// Round trips to the RW per strong read; `None` without strong reads.
     fetches_per_strong_read: Option<f64>,
     /// The ROs' lag.
     pub(crate) lag: Lag,
     /// The embedded replica; `None` without a workload, or if it failed.
     pub(crate) embedded: Option<Embedded>,
-    /// Acknowledged writes that are not there at the end.
+    /// Acknowledged writes that are missing at the end.
     pub(crate) lost_writes: u64,
     /// Strong reads that missed a write acknowledged before they were sent.
     pub(crate) stale_strong_reads: u64,
-    /// Entries that were read with other bytes than were written, or out of place.
+    /// Entries that were read with the wrong bytes or the wrong seqno.
     pub(crate) wrong_entries: u64,
-    /// The first of these, in words.
+    /// The description of the first violation.
     pub(crate) first_violation: Option<String>,
     /// Operations that failed.
     errors: u64,
@@ -58,21 +58,21 @@ pub(crate) struct Report {
     pub(crate) verified: Verified,
     /// The nodes.
     nodes: Vec<NodeReport>,
-    /// How the import went.
+    /// The results of the import.
     pub(crate) import: import::Report,
 }
 
-/// The ROs' lag, as often as it was looked at.
+/// The ROs' highest lag in all samples.
 #[derive(Serialize, Default)]
 pub(crate) struct Lag {
-    /// Flushed bytes that an RO had not applied, at most.
+    /// The most committed bytes that an RO had not applied.
     pub(crate) bytes_max: u64,
-    /// How far an RO's state was behind, at most, ms.
+    /// The longest time by which an RO's state was behind, in ms.
     pub(crate) ms_max: u64,
 }
 
 impl Lag {
-    /// Takes an RO's status into account.
+    /// Adds a sample from an RO's status.
     pub(crate) fn look(&mut self, status: &NodeStatus) {
         if let Some(upstream) = &status.upstream {
             self.bytes_max = self.bytes_max.max(upstream.lag_bytes);
@@ -88,7 +88,7 @@ pub(crate) struct Verified {
     pub(crate) shards: u64,
     /// Entries on the RW.
     pub(crate) entries: u64,
-    /// Shards that an RO holds otherwise than the RW.
+    /// Shards that differ between an RO and the RW.
     pub(crate) differences: Vec<String>,
 }
 
@@ -99,7 +99,7 @@ struct NodeReport {
 }
 
 impl Report {
-    /// With what is known before the workload.
+    /// Creates the report from what is known before the workload starts.
     pub(crate) fn new(args: &DemoArgs, nodes: &LocalCluster, import: import::Report) -> Report {
         let errors = import.unfinished().count() as u64;
         let first_error = import.unfinished().find_map(|shard| shard.error.clone());
@@ -136,7 +136,7 @@ impl Report {
         }
     }
 
-    /// Takes over how the loads went.
+    /// Records the results of the writers and readers.
     pub(crate) fn loads(&mut self, writes: &Measured, strong: &Measured, eventual: &Measured) {
         self.cas = writes.writes();
         self.cas_per_s = self.cas.per_s;
@@ -154,13 +154,13 @@ impl Report {
         self.first_error.get_or_insert(error);
     }
 
-    /// Takes over what the ROs counted meanwhile.
+    /// Records what the ROs have counted during the workload.
     pub(crate) fn counters(&mut self, counters: Counters) {
         self.served = counters.served;
         self.fetches_per_strong_read = counters.fetches_per_strong_read();
     }
 
-    /// The exit code that says so. Gaps in the imported logs are the input's, not the demo's.
+    /// The exit code for the demo's result. Gaps in the imported logs are the input's, not the demo's.
     pub(crate) fn exit(&self) -> Exit {
         let is_wrong = self.lost_writes + self.stale_strong_reads + self.wrong_entries > 0;
         if is_wrong || !self.verified.differences.is_empty() {
@@ -172,7 +172,7 @@ impl Report {
         }
     }
 
-    /// For people: what went in, how it went, and whether it was right.
+    /// The report as text: the import, the workload's figures, and whether the checks passed.
     pub(crate) fn people(&self, out: Output) -> String {
         let mut text = format!("{}\n", self.import.people(out));
         if self.seconds > 0 {

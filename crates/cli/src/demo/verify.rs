@@ -24,7 +24,7 @@ pub(crate) struct Content(BTreeMap<ShardName, ShardContent>);
 struct ShardContent {
     lo: Seqno,
     entries: u64,
-    /// Of every seqno, length and byte.
+    /// A checksum of every entry's seqno, length and data.
     hash: u128,
 }
 
@@ -56,19 +56,19 @@ impl Content {
         }
     }
 
-    /// Shards that are not the same in both.
+    /// The shards that differ between the two nodes.
     pub(crate) fn differences(&self, other: &Content) -> Vec<String> {
         let names = self.0.keys().chain(other.0.keys().filter(|name| !self.0.contains_key(*name)));
         names.filter(|name| self.0.get(*name) != other.0.get(*name)).map(ToString::to_string).collect()
     }
 
-    /// Shards and entries.
+    /// The number of shards and the number of entries.
     pub(crate) fn count(&self) -> (u64, u64) {
         (self.0.len() as u64, self.0.values().map(|shard| shard.entries).sum())
     }
 }
 
-/// Acknowledged writes that the node does not have as they were written.
+/// Counts the acknowledged writes that are missing or different on the node.
 pub(crate) async fn lost_writes(node: &Connection, ledger: &Ledger) -> Result<u64, ClientError> {
     let mut lost = 0;
     for (index, (shard, acknowledged)) in ledger.acknowledged().enumerate() {
@@ -83,7 +83,7 @@ pub(crate) async fn lost_writes(node: &Connection, ledger: &Ledger) -> Result<u6
     Ok(lost)
 }
 
-/// Entries that were imported, and that the node does not have as the logs do.
+/// Counts the imported entries that are missing on the node, or differ from the source logs.
 pub(crate) async fn lost_entries(
     node: &Connection,
     logs: &Logs,
@@ -101,7 +101,7 @@ pub(crate) async fn lost_entries(
             });
         visited.await.map_err(Failure::of(format!("verifying {}", node.address())))?;
         unreadable.map_or(Ok(()), Err)?;
-        // One more may be there: of which it was never heard whether it is.
+        // The node may have one more entry, from a write whose outcome is unknown.
         lost += imported.added.saturating_sub(right);
     }
     Ok(lost)

@@ -26,21 +26,21 @@ const SCAN_BACK: u64 = 8;
 /// The most entries that a scan returns.
 const SCAN_LIMIT: u64 = 2 * SCAN_BACK;
 
-/// Bytes of an entry, about.
+/// The approximate size of an entry, in bytes.
 const ENTRY_BYTES: usize = 256;
 
-/// What was acknowledged, and what was seen that must not be.
+/// Counts the acknowledged writes, and the violations that readers have found.
 ///
-/// - A shard's count is raised after its write was acknowledged, never before; only its one writer writes it.
+/// Only a shard's writer raises that shard's count, and only after the write was acknowledged.
 pub(crate) struct Ledger {
     shards: Vec<(ShardName, AtomicU64)>,
     /// Strong reads that missed a write acknowledged before they were sent.
     pub(crate) stale: AtomicU64,
-    /// Entries with other bytes than were written, or out of place.
+    /// Entries that were read with the wrong bytes or the wrong seqno.
     pub(crate) wrong: AtomicU64,
-    /// Writes acknowledged.
+    /// The number of acknowledged writes.
     pub(crate) writes: AtomicU64,
-    /// Reads answered.
+    /// The number of completed reads.
     pub(crate) reads: AtomicU64,
     first_violation: Mutex<Option<String>>,
 }
@@ -61,12 +61,12 @@ impl Ledger {
         })
     }
 
-    /// Each shard of the workload with how many of its entries were acknowledged, from 0 on.
+    /// Each shard of the workload, with the number of its acknowledged entries. Their seqnos start at 0.
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (&ShardName, u64)> {
         self.shards.iter().map(|(shard, count)| (shard, count.load(SeqCst)))
     }
 
-    /// The first thing that must not be, if any was seen.
+    /// The description of the first violation, if there was one.
     pub(crate) fn first_violation(&self) -> Option<String> {
         self.first_violation.lock().clone()
     }
@@ -107,7 +107,7 @@ impl Ledger {
     }
 }
 
-/// What the writer of that shard writes at that seqno: told apart from any other place's by anyone.
+/// The data of an entry. It is unique to the shard and the seqno, so any reader can verify it.
 pub(crate) fn payload(shard: usize, seqno: Seqno) -> Bytes {
     let mut text = format!("{{\"shard\":\"demo/{shard}\",\"seqno\":{seqno},\"fill\":\"");
     let mut word = shard as u64;
@@ -119,7 +119,7 @@ pub(crate) fn payload(shard: usize, seqno: Seqno) -> Bytes {
     text.into()
 }
 
-/// Writes one shard, an entry after the other.
+/// Appends to one shard, one entry at a time.
 pub(crate) struct Writer {
     client: Client,
     ledger: Arc<Ledger>,
@@ -129,7 +129,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// The writer of that shard, which was never written.
+    /// Creates the writer of a new shard.
     pub(crate) fn new(client: Client, ledger: Arc<Ledger>, shard: usize) -> Writer {
         Writer { client, ledger, shard, head: Some(None) }
     }
@@ -158,14 +158,14 @@ impl Work for Writer {
                     self.head = Some(Some(seqno));
                     return Ok(Kind::Write);
                 }
-                // An earlier write of this writer, of unknown outcome, was in after all.
+                // An earlier write of this writer, whose outcome was unknown, has succeeded.
                 Cas::Mismatch { head, .. } => self.head = Some(head),
             }
         }
     }
 }
 
-/// Reads all shards of one node in turn, strongly, and checks that nothing acknowledged is missing.
+/// Sends strong reads of each shard in turn to one node, and checks that no acknowledged write is missing.
 pub(crate) struct StrongReader {
     node: Connection,
     ledger: Arc<Ledger>,
@@ -173,7 +173,7 @@ pub(crate) struct StrongReader {
 }
 
 impl StrongReader {
-    /// The `index`th reader of that node.
+    /// Creates a node's reader with the number `index`.
     pub(crate) fn new(node: Connection, ledger: Arc<Ledger>, index: u64) -> StrongReader {
         StrongReader { node, ledger, step: index }
     }
@@ -186,7 +186,7 @@ impl Work for StrongReader {
         self.step += 1;
         let shard = (self.step % self.ledger.shards.len() as u64) as usize;
         let (name, acknowledged) = &self.ledger.shards[shard];
-        // Looked at before the read is sent: from here on the answer must reflect all of these.
+        // The count is loaded before the read is sent, so the response must reflect all of these writes.
         let acknowledged = acknowledged.load(SeqCst);
         let scan_from = match (self.step / self.ledger.shards.len() as u64) % SCAN_EVERY {
             0 => Some(acknowledged.saturating_sub(SCAN_BACK)),
@@ -226,7 +226,7 @@ impl Work for StrongReader {
     }
 }
 
-/// Reads all shards of one node in turn, whatever it has, and checks that what it has is right.
+/// Sends eventual reads of each shard in turn to one node, and checks the entries that it returns.
 pub(crate) struct EventualReader {
     node: Connection,
     ledger: Arc<Ledger>,
@@ -234,7 +234,7 @@ pub(crate) struct EventualReader {
 }
 
 impl EventualReader {
-    /// The `index`th reader of that node.
+    /// Creates a node's reader with the number `index`.
     pub(crate) fn new(node: Connection, ledger: Arc<Ledger>, index: u64) -> EventualReader {
         EventualReader { node, ledger, step: index }
     }
