@@ -10,7 +10,8 @@
 //! - A log with a [`ColdStore`] can evict a shard's oldest entries, and from log format 4 on its head too. The shard is
 //!   then *idle* (H11). Names and bounds are always in memory (H1).
 //! - A read sees one instant of its shard, and a [`Snapshot`] one instant of all shards.
-//! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a `LogView`.
+//! - A long commit blocks the reads that it affects. Async code therefore holds an [`AsyncLog`], and reads through a
+//!   `LogView`.
 //! - The RW decides a compare-and-set beforehand, so a change that does not fit is a [`Violation`].
 //!
 //! # Memory
