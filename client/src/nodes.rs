@@ -465,9 +465,12 @@ impl Nodes {
 
 /// Whether both reports come from one node.
 fn is_same_node(one: &Result<NodeReport, ClientError>, other: &Result<NodeReport, ClientError>) -> bool {
-    let key =
-        |status: &NodeReport| (status.cluster_id, status.role, status.name.clone(), status.address.clone());
-    matches!((one, other), (Ok(one), Ok(other)) if key(one) == key(other))
+    let Ok(one) = one else { return false };
+    let Ok(other) = other else { return false };
+    one.cluster_id == other.cluster_id
+        && one.role == other.role
+        && one.name == other.name
+        && one.address == other.address
 }
 
 /// The reports in the order of `nodes`. Of a node with several addresses, only the first remains.

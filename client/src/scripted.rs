@@ -165,7 +165,9 @@ impl Node {
     ) -> Node {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let ignores_status = Arc::new(AtomicBool::new(false));
-        let (log, reply, ignoring) = (seen.clone(), Arc::new(reply), ignores_status.clone());
+        let log = seen.clone();
+        let reply = Arc::new(reply);
+        let ignoring = ignores_status.clone();
         let status = Arc::new(Mutex::new(status));
         let accepted = Arc::<AtomicUsize>::default();
         let closed = Arc::<AtomicUsize>::default();

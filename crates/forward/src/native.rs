@@ -19,7 +19,7 @@ use crate::Forwarder;
 
 impl Forward for Forwarder {
     fn start(self: Arc<Self>, admitted: Admitted, origin: Origin<'_>) -> Handled {
-        let (Some(target), Some(role)) = (self.role.write_target(), self.role.role_stop()) else {
+        let Some((target, role)) = self.role.write_target().zip(self.role.role_stop()) else {
             return Error::NotWritable { rw: String::new() }.into();
         };
         let bytes = if let Operation::Write(write, _) = admitted.operation() { write.bytes() } else { 0 };

@@ -35,10 +35,16 @@ pub struct ReplicaState {
 impl ReplicaState {
     /// A replica without a link.
     pub fn new(log: Arc<ShardLog>, positions: Positions) -> ReplicaState {
-        let (stats, upstream, current, last_fetch) = Default::default();
-        let started = Instant::now();
-        let contact = Contact::new();
-        ReplicaState { log, positions, stats, upstream, current, started, last_fetch, contact }
+        ReplicaState {
+            log,
+            positions,
+            stats: Default::default(),
+            upstream: Default::default(),
+            current: Default::default(),
+            started: Instant::now(),
+            last_fetch: Default::default(),
+            contact: Contact::new(),
+        }
     }
 
     /// The link, if the replica is attached. Do not hold the guard while waiting.

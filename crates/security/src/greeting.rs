@@ -12,6 +12,7 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, TlsStream};
 
+use crate::identity::Credentials;
 use crate::scram::{Exchange, KeyCache};
 use crate::stream::Blocking;
 use crate::tls_error::explain;
@@ -77,7 +78,7 @@ async fn exchange(
             "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
         ),
         (_, None) => Ok(version),
-        (wants, Some((name, secret, keys))) if wants & LOGIN != 0 => {
+        (wants, Some(Credentials { name, secret, keys })) if wants & LOGIN != 0 => {
             log_in(stream, name, &secret, keys).await?;
             Ok(version)
         }

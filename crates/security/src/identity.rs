@@ -25,6 +25,14 @@ pub struct Identity {
     pub(crate) roots: Option<Arc<RootCertStore>>,
 }
 
+/// What a client needs for one authentication.
+pub(crate) struct Credentials<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) secret: String,
+    /// The keys derived so far.
+    pub(crate) keys: &'a KeyCache,
+}
+
 #[derive(Clone)]
 struct User {
     name: String,
@@ -108,14 +116,14 @@ impl Identity {
         self.tls.is_some()
     }
 
-    /// The user name, the current secret and the keys derived so far.
-    pub(crate) fn credentials(&self) -> Option<(&str, String, &KeyCache)> {
+    /// The user's credentials, with the current secret.
+    pub(crate) fn credentials(&self) -> Option<Credentials<'_>> {
         let User { name, secret, keys } = self.user.as_ref()?;
         let secret = match secret {
             Secret::Given(secret) => secret.to_string(),
             Secret::File(file) => (*file.get()).clone(),
         };
-        Some((name, secret, keys))
+        Some(Credentials { name, secret, keys })
     }
 
     /// The TLS configuration and the name to verify; none for plaintext.

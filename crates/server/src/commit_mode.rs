@@ -33,10 +33,9 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     let dir = &log.dir;
     let own = own(config, &log.dir)?;
     let previous = log.identity.history.current().map(|start| start.node).filter(|rw| *rw != dir.node());
-    let (Some(previous), Some(stored)) = (previous, dir.commit()?.filter(|stored| own.weakens(*stored)))
-    else {
-        return Ok(own);
-    };
+    let stored = dir.commit()?.filter(|stored| own.weakens(*stored));
+    let Some(previous) = previous else { return Ok(own) };
+    let Some(stored) = stored else { return Ok(own) };
     let members = dir.members()?;
     let others = members.others(dir.node(), &host.address).filter(|member| member.node != previous);
     let others = Vec::from_iter(others);

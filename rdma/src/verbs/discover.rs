@@ -21,7 +21,7 @@ pub fn discover() -> Result<Inventory, Unavailable> {
         source,
     })?;
     let mut bound = Vec::<Address>::new();
-    for (ip, prefix, interface) in candidates {
+    for Candidate { ip, prefix, interface } in candidates {
         if bound.iter().any(|address| address.ip == ip) {
             continue;
         }
@@ -42,15 +42,28 @@ pub fn address_of(name: &str) -> Result<IpAddr, Unavailable> {
     Ok(discover()?.addresses_of(name)?[0].ip)
 }
 
-/// The addresses that a device could have, each with its prefix length and its interface.
-pub(super) fn candidates() -> io::Result<Vec<(IpAddr, u8, String)>> {
+/// An address of a network interface.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Candidate {
+    ip: IpAddr,
+    /// The length of the network prefix.
+    prefix: u8,
+    pub(super) interface: String,
+}
+
+/// The addresses that a device could have.
+pub(super) fn candidates() -> io::Result<Vec<Candidate>> {
     // An InfiniBand port is active, and its address can be bound, even while its IPoIB interface is down.
     let interfaces = if_addrs::get_if_addrs()?.into_iter().filter(Interface::is_oper_up);
     let addresses = interfaces.map(|interface| match interface.addr {
-        IfAddr::V4(address) => (address.ip.into(), address.prefixlen, interface.name),
-        IfAddr::V6(address) => (address.ip.into(), address.prefixlen, interface.name),
+        IfAddr::V4(address) => {
+            Candidate { ip: address.ip.into(), prefix: address.prefixlen, interface: interface.name }
+        }
+        IfAddr::V6(address) => {
+            Candidate { ip: address.ip.into(), prefix: address.prefixlen, interface: interface.name }
+        }
     });
-    Ok(addresses.filter(|(ip, ..)| is_reachable(*ip)).collect())
+    Ok(addresses.filter(|candidate| is_reachable(candidate.ip)).collect())
 }
 
 fn bind(id: &Id, ip: IpAddr) -> io::Result<(String, u8)> {

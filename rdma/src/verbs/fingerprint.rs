@@ -1,21 +1,27 @@
 //! What the kernel shows of devices and addresses without a device being opened.
 
 use std::fs::{self, DirEntry};
-use std::net::IpAddr;
 use std::os::unix::fs::DirEntryExt as _;
 use std::path::{Path, PathBuf};
 
-use super::discover::candidates;
+use super::discover::{Candidate, candidates};
 
 const DEVICES: &str = "/sys/class/infiniband";
 
 /// Changes with a device, a port's state, an address or an MTU. What cannot be read is left out.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Fingerprint {
-    /// Each port's directory, its inode, which a device of the same name does not reuse, and the port's state.
-    pub(super) ports: Vec<(PathBuf, u64, String)>,
-    /// Each address, with its prefix length, its interface and that interface's MTU.
-    pub(super) addresses: Vec<(IpAddr, u8, String, String)>,
+    pub(super) ports: Vec<PortState>,
+    /// Each address, with the MTU of its interface.
+    pub(super) addresses: Vec<(Candidate, String)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct PortState {
+    directory: PathBuf,
+    /// The directory's inode, which a device of the same name does not reuse.
+    inode: u64,
+    state: String,
 }
 
 impl Fingerprint {
@@ -23,16 +29,19 @@ impl Fingerprint {
     pub(super) fn take() -> Fingerprint {
         let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
         let ports = entries(DEVICES.as_ref()).flat_map(|device| entries(&device.path().join("ports")));
-        let ports =
-            Vec::from_iter(ports.map(|port| (port.path(), port.ino(), read(port.path().join("state")))));
+        let ports = Vec::from_iter(ports.map(|port| PortState {
+            directory: port.path(),
+            inode: port.ino(),
+            state: read(port.path().join("state")),
+        }));
         if ports.is_empty() {
             return Fingerprint::default();
         }
-        let addresses = candidates().unwrap_or_default().into_iter().map(|(ip, prefix, interface)| {
+        let addresses = candidates().unwrap_or_default().into_iter().map(|candidate| {
             // An alias such as `eth0:1` has no directory of its own.
-            let name = interface.split(':').next().unwrap_or_default();
+            let name = candidate.interface.split(':').next().unwrap_or_default();
             let mtu = read(format!("/sys/class/net/{name}/mtu").into());
-            (ip, prefix, interface, mtu)
+            (candidate, mtu)
         });
         Fingerprint { ports, addresses: addresses.collect() }
     }

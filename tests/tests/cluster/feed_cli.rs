@@ -268,7 +268,8 @@ async fn a_restored_cluster_refuses_a_position_but_continues_after_its_lsn() {
     let cluster = Cluster::start(&[("archive", archive), ("archive-every", "50ms")], &[]).await;
     let client = cluster.unrecorded_client().await;
     let rw = &cluster.rw;
-    let (first, _) = (append_to(&client, &["gone"]).await, append_to(&client, &["z"]).await);
+    let first = append_to(&client, &["gone"]).await;
+    append_to(&client, &["z"]).await;
     let start = after(&feed(rw, "")[0]);
     let end = committed(&client, Commit::new().delete(&name("gone"))).await;
     rw.until_archived(end).await;

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::layers::Layers;
 use super::request::Request;
-use super::staging::Staging;
+use super::staging::{Losses, Staging};
 use super::{Restored, Salvaged};
 use crate::names::EpochDir;
 use crate::{ArchiveError, Log};
@@ -77,7 +77,7 @@ impl<'a> Destination<'a> {
         let Info { shards, entries, data_bytes, .. } = staging.install(dir, &about, had_layers)?;
         let LastRecord { lsn, time_ms, .. } = from;
         info!(dir = %dir.path().display(), %lsn, "restored");
-        let (lost_ranges, lost_entries, endangered_heads) =
+        let Losses { lost_ranges, lost_entries, endangered_heads } =
             if layers.accepts_gaps { staging.losses(dir)? } else { Default::default() };
         Ok(Salvaged {
             restored: Restored {

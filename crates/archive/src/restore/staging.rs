@@ -19,8 +19,16 @@ const EVICT_ABOVE: u64 = 32 << 20;
 /// Heads are evicted as on a node with this quota (H11). More idle shards, or an older log format, can exceed it.
 const QUOTA: u64 = 256 << 20;
 
-/// The LSN ranges without a layer, the seqnos that they lack, and their entries that only the checkpoint has.
-type Losses = (Vec<Range<Lsn>>, Vec<(ShardName, Range<u64>)>, Vec<(ShardName, Seqno)>);
+/// What a restore with gaps in its history files has lost.
+#[derive(Default)]
+pub(super) struct Losses {
+    /// The LSN ranges without a layer.
+    pub(super) lost_ranges: Vec<Range<Lsn>>,
+    /// The seqnos that each shard lacks in those ranges.
+    pub(super) lost_entries: Vec<(ShardName, Range<u64>)>,
+    /// The entries of those ranges that only the checkpoint has.
+    pub(super) endangered_heads: Vec<(ShardName, Seqno)>,
+}
 
 /// Dropping it deletes whatever was not installed.
 pub(super) struct Staging {
@@ -95,7 +103,11 @@ impl Staging {
         store.require(self.store.end());
         let layers = store.layers();
         let missing = layers.iter().filter(|layer| layer.is_corrupt()).map(|layer| layer.name.range());
-        Ok((missing.collect(), store.lost_entries(&self.state), store.endangered_entries(&self.state)))
+        Ok(Losses {
+            lost_ranges: missing.collect(),
+            lost_entries: store.lost_entries(&self.state),
+            endangered_heads: store.endangered_entries(&self.state),
+        })
     }
 
     /// Moves the layers and a checkpoint of the state into `dir`. The returned counts include evicted entries.

@@ -29,11 +29,17 @@ fn permitted(n: usize, k: usize) -> Vec<NodeView> {
 
 /// The RO after its RW has been silent for this long. Its link is still open.
 fn unleased(ro: &NodeView, silence: Duration) -> NodeView {
-    changed(ro, |ro| (ro.lease_expired, ro.staleness) = (true, Some(silence)))
+    changed(ro, |ro| {
+        ro.lease_expired = true;
+        ro.staleness = Some(silence);
+    })
 }
 
 fn detached(ro: &NodeView) -> NodeView {
-    changed(&unleased(ro, TIMEOUT), |ro| (ro.role, ro.attached) = (NodeRole::Ro, false))
+    changed(&unleased(ro, TIMEOUT), |ro| {
+        ro.role = NodeRole::Ro;
+        ro.attached = false;
+    })
 }
 
 fn watchdog(method: ElectionMethod) -> Watchdog {
@@ -135,7 +141,8 @@ fn f26_the_timeout_runs_from_the_last_contact_with_an_rw_that_permits_it() {
 fn f26_restarted_voters_elect_once_the_survey_finds_their_moved_rw() {
     let restart = |node: &NodeView| {
         changed(&detached(node), |node| {
-            (node.commit, log(node).catching_up) = (Some(CommitMode::Received(1)), true)
+            node.commit = Some(CommitMode::Received(1));
+            log(node).catching_up = true;
         })
     };
     let nodes = Vec::from_iter(permitted(3, 1).iter().rev().map(restart));
@@ -170,7 +177,10 @@ fn f26_an_ended_rw_is_replaced_only_if_the_next_one_could_commit() {
 fn f26_voters_replace_a_hung_rw_that_cannot_hand_over() {
     let nodes = permitted(3, 1);
     let fault = |method, disk_wait| {
-        let rw = changed(&nodes[0], |rw| (rw.disk_wait, rw.disk_latency) = (disk_wait, Some(TICK)));
+        let rw = changed(&nodes[0], |rw| {
+            rw.disk_wait = disk_wait;
+            rw.disk_latency = Some(TICK);
+        });
         watchdog(method).observe(&nodes[1], Probe::Responded(&rw), TICK, TICK)
     };
     assert_eq!(fault(Voters, TIMEOUT * 10), Some(Fault::DiskHung));
@@ -199,7 +209,10 @@ fn f26_a_voter_watches_the_latest_rw_or_candidate_that_it_has_found() {
     let mut view = VoterView::default();
     view.observe(&own);
     assert_eq!(view.incumbent().unwrap().address, "host0");
-    let candidate = changed(&nodes[2], |it| (it.role, it.promised) = (NodeRole::Candidate, NEXT_TERM));
+    let candidate = changed(&nodes[2], |it| {
+        it.role = NodeRole::Candidate;
+        it.promised = NEXT_TERM;
+    });
     for now in [TICK, TIMEOUT * 60] {
         assert!(view.defers(&[own.clone(), nodes[0].clone(), candidate.clone()], TIMEOUT, now));
         view.observe(&own);

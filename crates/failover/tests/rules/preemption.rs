@@ -167,7 +167,10 @@ fn f14_an_ro_that_is_catching_up_is_no_witness_that_the_rw_is_unreachable() {
 #[test]
 fn f14_a_holder_is_serving_only_as_the_rw_with_enough_ros() {
     let ro = &detached(3, 1)[0];
-    let rw = changed(&cluster(3, 1)[0], |rw| (rw.followers, rw.silent_followers) = (1, 1));
+    let rw = changed(&cluster(3, 1)[0], |rw| {
+        rw.followers = 1;
+        rw.silent_followers = 1;
+    });
     assert!(finds_holder_serving(ro, id(0), Probe::Responded(&rw)));
     assert!(!finds_holder_serving(ro, id(0), Probe::Silent));
     assert!(!finds_holder_serving(&changed(ro, |ro| ro.promised = NEXT_TERM), id(0), Probe::Responded(&rw)));

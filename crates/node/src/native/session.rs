@@ -233,13 +233,16 @@ impl<S: Service> Session<S> {
                 // First, because the other branches may always be ready.
                 () = unless_expired(&mut stopped, self.lane.expiry(arrival)), if !self.stopping => {
                     self.stop();
-                    (quiet_at, close_at) = (Instant::now() + QUIET, Instant::now() + SHUTDOWN_GRACE);
-                    (stall_max, stall_at) = (SHUTDOWN_GRACE, stall_at.min(close_at));
+                    quiet_at = Instant::now() + QUIET;
+                    close_at = Instant::now() + SHUTDOWN_GRACE;
+                    stall_max = SHUTDOWN_GRACE;
+                    stall_at = stall_at.min(close_at);
                 }
                 written = self.output.write_some(&mut writer), if unsent => {
                     needs_flush = wrote(written?, &mut meter) && buffers;
                     let now = Instant::now();
-                    (quiet_at, stall_at) = (now + QUIET, now + stall_max);
+                    quiet_at = now + QUIET;
+                    stall_at = now + stall_max;
                     continue;
                 }
                 () = self.deferred.fetched(), if self.deferred.is_waiting() => {}

@@ -144,7 +144,8 @@ impl Gate {
     /// P4: checks a write that the client forwards against this node's entry for its `author`. The write must still pass
     /// [`Gate::check`], so naming a user gains a client nothing.
     pub(crate) fn check_author(&self, author: &Author, operation: &Operation) -> Result<(), Error> {
-        let (Some(users), Operation::Write(write, _)) = (&self.users, operation) else { return Ok(()) };
+        let Some(users) = &self.users else { return Ok(()) };
+        let Operation::Write(write, _) = operation else { return Ok(()) };
         // The response would reveal whether a user exists.
         if !self.user().may_attach() {
             return Err(Error::Denied("only a node may forward another user's write".into()));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_protocol::{Error, Seqno, ShardName};
-use headwater_shard_log::{AsyncLog, Bounds, ColdRead, Shard, ShardLog, Whole};
+use headwater_protocol::{Error, PackedMeta, Seqno, ShardName};
+use headwater_shard_log::{AsyncLog, Bounds, ColdRead, Scan, Shard, ShardLog, Watch, Whole};
 
 use crate::Reply;
 use crate::memory::Account;
@@ -26,69 +26,96 @@ pub fn stream_entries(
     let log = AsyncLog::from(log);
     // Subscribed before the first read, so that no change is missed.
     let changes = log.watch(&shard);
-    stream::unfold(
-        Some((log, shard, account.clone(), changes, from, None::<Bounds>)),
-        move |state| async move {
-            let (log, shard, account, mut changes, from, mut seen) = state?;
-            let mut charge = account.charge();
-            loop {
-                let room = account.room();
-                let found = log.view(&shard).await.read(|now: &Shard| {
-                    // When memory is short, the replies get smaller.
-                    let bytes_max = (room / 8).min(DATA_BYTES_MAX);
-                    let limit = (bytes_max / 16).clamp(1, ENTRIES_MAX);
-                    let seqnos = from.get()..from.get() + limit;
-                    let cold = now
-                        .cold_from(from)
-                        .map(|cold| Box::new(ColdRead::new(&shard, cold, seqnos, false, bytes_max)));
-                    let scan =
-                        now.scan(from, if cold.is_some() { 0 } else { limit as u32 }, bytes_max as u32);
-                    let metas = if with_meta { now.metas(&scan.entries).collect() } else { Vec::new() };
-                    // T6: a new shard of the same name does not continue the one that this watch has seen.
-                    let is_other =
-                        seen.is_some_and(|seen| now.is_newer_than(seen.lsn) && scan.bounds.lo <= seen.head);
-                    (!is_other).then_some((scan, metas, cold))
-                });
-                if let Some((mut scan, mut metas, cold)) = found.flatten() {
-                    seen = Some(scan.bounds);
-                    if scan.bounds.lo > from {
-                        return Some((Error::TooFarBack { lo: scan.bounds.lo }.into(), None));
-                    }
-                    if let Some(read) = cold {
-                        // Boxed, so that it does not enlarge the future of every idle watch.
-                        let entries = Box::pin(async {
-                            let _guard = account.cold_read_lock().await;
-                            read_cold(&log, *read, &account, scan.bounds.lsn, true).await
-                        });
-                        (scan.entries, metas) = match entries.await {
-                            Ok(entries) if entries.is_empty() => continue,
-                            Ok(entries) => entries.into_iter().unzip(),
-                            Err(error) => return Some((error.into(), None)),
-                        };
-                        metas.retain(|_| with_meta);
-                    } else if let bytes @ 1.. = scan.entries.iter().map(|entry| entry.data.len() as u64).sum()
-                        && charge.admit_reply(bytes).is_err()
-                    {
-                        // The log may drop the entries during the wait, and they would then have no charge.
-                        drop((scan, metas));
-                        if let Err(error) = Box::pin(charge.wait_for(bytes)).await {
-                            return Some((error.into(), None));
-                        }
-                        continue;
-                    }
-                    if let Some(last) = scan.entries.last() {
-                        let next = last.seqno.next().map(|next| (log, shard, account, changes, next, seen));
-                        let reply = Reply::Watched { entries: scan.entries, lsn: scan.bounds.lsn };
-                        return Some((reply.with_meta(metas), next));
-                    }
-                } else if let Some(tombstone) = log.view(Whole).await.tombstone(shard.as_str()) {
-                    return Some((Error::shard_deleted(&shard, tombstone.head).into(), None));
-                } else if let Some(seen) = seen {
-                    return Some((Error::shard_deleted(&shard, seen.head).into(), None));
-                }
-                changes.changed().await;
-            }
-        },
-    )
+    let watch = ShardWatch { log, shard, account: account.clone(), changes, from, seen: None, with_meta };
+    stream::unfold(Some(watch), |watch| async move {
+        let mut watch = watch?;
+        Some(match watch.next_reply().await {
+            Ok((reply, last)) => (reply, last.next().map(|from| ShardWatch { from, ..watch })),
+            Err(error) => (error.into(), None),
+        })
+    })
     .boxed()
+}
+
+/// The state of a stream between two replies.
+struct ShardWatch {
+    log: AsyncLog,
+    shard: ShardName,
+    account: Account,
+    changes: Watch,
+    /// The next entry to send.
+    from: Seqno,
+    /// The shard's bounds at the latest read that found it.
+    seen: Option<Bounds>,
+    with_meta: bool,
+}
+
+/// What one read of the shard has found.
+struct Batch {
+    scan: Scan,
+    metas: Vec<PackedMeta>,
+    /// The read of the next entries, if they are in history files. `scan` then has none.
+    cold: Option<Box<ColdRead>>,
+}
+
+impl ShardWatch {
+    /// Waits for the next entries. Returns their reply, and the seqno of the last one.
+    async fn next_reply(&mut self) -> Result<(Reply, Seqno), Error> {
+        let mut charge = self.account.charge();
+        loop {
+            let room = self.account.room();
+            let found = self.log.view(&self.shard).await.read(|now| self.read_batch(now, room));
+            if let Some(Batch { mut scan, mut metas, cold }) = found.flatten() {
+                self.seen = Some(scan.bounds);
+                if scan.bounds.lo > self.from {
+                    return Err(Error::TooFarBack { lo: scan.bounds.lo });
+                }
+                if let Some(read) = cold {
+                    // Boxed, so that it does not enlarge the future of every idle watch.
+                    let entries = Box::pin(async {
+                        let _guard = self.account.cold_read_lock().await;
+                        read_cold(&self.log, *read, &self.account, scan.bounds.lsn, true).await
+                    });
+                    (scan.entries, metas) = match entries.await? {
+                        entries if entries.is_empty() => continue,
+                        entries => entries.into_iter().unzip(),
+                    };
+                    metas.retain(|_| self.with_meta);
+                } else if let bytes @ 1.. = scan.entries.iter().map(|entry| entry.data.len() as u64).sum()
+                    && charge.admit_reply(bytes).is_err()
+                {
+                    // The log may drop the entries during the wait, and they would then have no charge.
+                    drop((scan, metas));
+                    Box::pin(charge.wait_for(bytes)).await?;
+                    continue;
+                }
+                if let Some(last) = scan.entries.last().map(|entry| entry.seqno) {
+                    let reply = Reply::Watched { entries: scan.entries, lsn: scan.bounds.lsn };
+                    return Ok((reply.with_meta(metas), last));
+                }
+            } else if let Some(tombstone) = self.log.view(Whole).await.tombstone(self.shard.as_str()) {
+                return Err(Error::shard_deleted(&self.shard, tombstone.head));
+            } else if let Some(seen) = self.seen {
+                return Err(Error::shard_deleted(&self.shard, seen.head));
+            }
+            self.changes.changed().await;
+        }
+    }
+
+    /// Reads the next entries, given `room` bytes of free memory. Returns `None` if `now` is another shard of the same
+    /// name, which does not continue the one that this watch has seen (T6).
+    fn read_batch(&self, now: &Shard, room: u64) -> Option<Batch> {
+        // When memory is short, the replies get smaller.
+        let bytes_max = (room / 8).min(DATA_BYTES_MAX);
+        let limit = (bytes_max / 16).clamp(1, ENTRIES_MAX);
+        let seqnos = self.from.get()..self.from.get() + limit;
+        let cold = now
+            .cold_from(self.from)
+            .map(|cold| Box::new(ColdRead::new(&self.shard, cold, seqnos, false, bytes_max)));
+        let scan = now.scan(self.from, if cold.is_some() { 0 } else { limit as u32 }, bytes_max as u32);
+        let metas = if self.with_meta { now.metas(&scan.entries).collect() } else { Vec::new() };
+        let is_other =
+            self.seen.is_some_and(|seen| now.is_newer_than(seen.lsn) && scan.bounds.lo <= seen.head);
+        (!is_other).then_some(Batch { scan, metas, cold })
+    }
 }

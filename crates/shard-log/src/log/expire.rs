@@ -49,8 +49,9 @@ impl ShardLog {
             return;
         }
         let hash = hash_of(name.as_str());
-        let (mut names, mut change, mut map) =
-            (self.names.write(), self.begin_change(), self.map(hash).write());
+        let mut names = self.names.write();
+        let mut change = self.begin_change();
+        let mut map = self.map(hash).write();
         let count = self.count_names(&names);
         self.note_disappearance(whole);
         self.remove_tombstone(name, hash, &mut map);

@@ -254,7 +254,10 @@ impl Model for Preemption {
             Action::Record(node) => state.has_recorded[node] = true,
             Action::Follow(ro) => state.base.nodes[ro].role = Role::Ro,
             Action::Release(node) => state.release(node),
-            Action::ChangeToLocal => (state.is_local, state.has_floor) = (true, true),
+            Action::ChangeToLocal => {
+                state.is_local = true;
+                state.has_floor = true;
+            }
         }
         for node in 0..NODES {
             let holder = *state.holder(node);

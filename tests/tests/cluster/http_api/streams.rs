@@ -1,8 +1,9 @@
 //! The feed and watches.
 
 use headwater_client::Promotion;
+use headwater_tests::cluster::Node;
 use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::internal::{ClusterExt, Http, NodeExt};
 
 use super::*;
 
@@ -134,6 +135,13 @@ async fn a_stream_does_not_resume_after_a_lost_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p5_streams_end_with_the_role_even_if_unread() {
+    struct Streams<'a> {
+        node: &'a Node,
+        id: String,
+        feed: Http,
+        unread: Http,
+    }
+
     let cluster = cluster(&[], 1).await;
     let mut rw = cluster.rw.http().await;
     // As JSON, this exceeds the sockets' buffers.
@@ -143,11 +151,13 @@ async fn p5_streams_end_with_the_role_even_if_unread() {
     let mut streams = Vec::new();
     for node in cluster.nodes() {
         let mut feed = node.http().await.stream("/feed?since=now").await;
-        streams.push((node, feed.event("caught-up").await.0, feed, node.http().await.stream("/feed").await));
+        let id = feed.event("caught-up").await.0;
+        let unread = node.http().await.stream("/feed").await;
+        streams.push(Streams { node, id, feed, unread });
     }
     cluster.settled(hand_over(&cluster.client().await, "ro0").await.epoch).await;
     rw.call("POST /shards/a?timeout_ms=60000", "after").await.ok();
-    for (node, id, mut feed, _unread) in streams {
+    for Streams { node, id, mut feed, unread: _unread } in streams {
         assert_eq!(feed.failure().await["code"], "stopping");
         node.until("it serves", |status| status.shards == 2).await;
         let mut feed = feed.stream(&format!("/feed?since=now | Last-Event-ID: {id}")).await;
