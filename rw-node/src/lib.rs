@@ -348,9 +348,11 @@ fn open_members(
     let name = host.common.name.clone();
     let address = host.address.clone();
     let own = Member { node: dir.node(), name, address, counts: false };
-    let (needed, before) = (config.commit.replicas(), dir.commit()?);
+    let needed = config.commit.replicas();
+    let before = dir.commit()?;
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
-    let (replicas, gate) = (committer.replicas.clone(), committer.writer.gate.clone());
+    let replicas = committer.replicas.clone();
+    let gate = committer.writer.gate.clone();
     let mut members =
         Members::open(dir.clone(), own, wal.history(), replicas, gate, needed.into(), is_same_mode)?;
     members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
@@ -369,7 +371,8 @@ fn open_members(
 
 /// Starts group commit. Each batch is shipped while it is flushed (W2). A disk failure ends the process (W5).
 fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, RwError> {
-    let (committer, replicas) = (committer.clone(), committer.replicas.clone());
+    let committer = committer.clone();
+    let replicas = committer.replicas.clone();
     // The thread that holds the flush lock runs both callbacks in turn, so this lock is uncontended.
     let began = Arc::new(Mutex::new((Instant::now(), Span::none())));
     let begins = began.clone();
@@ -566,7 +569,8 @@ impl BackgroundTasks {
         floor_key: Option<Arc<dyn LeaderKey>>,
     ) -> BackgroundTasks {
         let lease_watcher = lease_lost.map(|lost| {
-            let (committer, stop) = (rw.committer.clone(), rw.stop.clone());
+            let committer = rw.committer.clone();
+            let stop = rw.stop.clone();
             host.control().spawn(async move {
                 lost.await;
                 warn!("etcd leader lease lost; stepping down");
@@ -575,7 +579,8 @@ impl BackgroundTasks {
                 stop.stop();
             })
         });
-        let (committer, stop) = (rw.committer.clone(), rw.stop.clone());
+        let committer = rw.committer.clone();
+        let stop = rw.stop.clone();
         let drain_timeout = host.control().spawn(async move { committer.abort_waits_after(&stop).await });
         let reconciler = host.control().spawn(reconciler::run(rw.clone(), rw.stop.clone()));
         let floor = floor_key.map(|key| host.control().spawn(floor::maintain(key, rw.committer.clone())));
@@ -614,7 +619,8 @@ fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> Closed 
             Err(error) => warn!(%error, "cannot write the close record"),
         }
     } else {
-        let (visible, end) = (wal.published(), wal.appended());
+        let visible = wal.published();
+        let end = wal.appended();
         warn!(%visible, %end, "close record skipped: uncommitted writes still wait for ROs");
     }
     Closed { drained, acknowledged, last }
