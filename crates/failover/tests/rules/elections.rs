@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog};
 use headwater_failover::internal::{
-    AbandonedPromises, Comeback, Elections, Remedy, VoterView, grant_permit, stall_timeout, voters_may_elect,
-    with_elections,
+    AbandonedPromises, Comeback, Elections, PromotionAttempt, Remedy, VoterView, grant_permit, stall_timeout,
+    voters_may_elect, with_elections,
 };
-use headwater_failover::promotion::{Attempt, Mode, Refusal, Request, Survey};
+use headwater_failover::promotion::{Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::formats::WithFormats;
@@ -29,11 +29,17 @@ fn permitted(n: usize, k: usize) -> Vec<NodeView> {
 
 /// The RO after its RW has been silent for this long. Its link is still open.
 fn unleased(ro: &NodeView, silence: Duration) -> NodeView {
-    changed(ro, |ro| (ro.lease_expired, ro.staleness) = (true, Some(silence)))
+    changed(ro, |ro| {
+        ro.lease_expired = true;
+        ro.staleness = Some(silence);
+    })
 }
 
 fn detached(ro: &NodeView) -> NodeView {
-    changed(&unleased(ro, TIMEOUT), |ro| (ro.role, ro.attached) = (NodeRole::Ro, false))
+    changed(&unleased(ro, TIMEOUT), |ro| {
+        ro.role = NodeRole::Ro;
+        ro.attached = false;
+    })
 }
 
 fn watchdog(method: ElectionMethod) -> Watchdog {
@@ -59,7 +65,12 @@ fn f25_a_quorum_election_needs_the_permit_of_the_latest_rw() {
     };
     let ros = Vec::from_iter(permitted(3, 1)[1..].iter().map(with_etcd));
     let refusal = |after| {
-        Attempt::plan(&Request::new(Mode::QuorumElection, None, after), Survey::new(ros.clone()), id(9)).err()
+        PromotionAttempt::plan(
+            &Request::new(Mode::QuorumElection, None, after),
+            Survey::new(ros.clone()),
+            id(9),
+        )
+        .err()
     };
     assert_eq!([Epoch::NONE, FIRST].map(refusal), [Some(Refusal::NotPermitted), None]);
 
@@ -77,7 +88,8 @@ fn e3_only_the_silence_of_all_voters_counts_toward_the_lease_wait() {
         Vec::from_iter(ros.iter().zip(silences).map(|(ro, ms)| changed(ro, |ro| log(ro).silence_ms = ms)))
     };
     let waited_ms = |mode, after, surveyed: &[NodeView], voters: &[NodeView]| {
-        let attempt = Attempt::plan(&Request::new(mode, None, after), Survey::new(surveyed.to_vec()), id(9));
+        let attempt =
+            PromotionAttempt::plan(&Request::new(mode, None, after), Survey::new(surveyed.to_vec()), id(9));
         attempt.unwrap().choose(&promises(voters)).unwrap().waited_ms
     };
     let elect = |ros: &[NodeView]| waited_ms(Mode::QuorumElection, Epoch::NONE, ros, ros);
@@ -129,7 +141,8 @@ fn f26_the_timeout_runs_from_the_last_contact_with_an_rw_that_permits_it() {
 fn f26_restarted_voters_elect_once_the_survey_finds_their_moved_rw() {
     let restart = |node: &NodeView| {
         changed(&detached(node), |node| {
-            (node.commit, log(node).catching_up) = (Some(CommitMode::Received(1)), true)
+            node.commit = Some(CommitMode::Received(1));
+            log(node).catching_up = true;
         })
     };
     let nodes = Vec::from_iter(permitted(3, 1).iter().rev().map(restart));
@@ -164,7 +177,10 @@ fn f26_an_ended_rw_is_replaced_only_if_the_next_one_could_commit() {
 fn f26_voters_replace_a_hung_rw_that_cannot_hand_over() {
     let nodes = permitted(3, 1);
     let fault = |method, disk_wait| {
-        let rw = changed(&nodes[0], |rw| (rw.disk_wait, rw.disk_latency) = (disk_wait, Some(TICK)));
+        let rw = changed(&nodes[0], |rw| {
+            rw.disk_wait = disk_wait;
+            rw.disk_latency = Some(TICK);
+        });
         watchdog(method).observe(&nodes[1], Probe::Responded(&rw), TICK, TICK)
     };
     assert_eq!(fault(Voters, TIMEOUT * 10), Some(Fault::DiskHung));
@@ -193,7 +209,10 @@ fn f26_a_voter_watches_the_latest_rw_or_candidate_that_it_has_found() {
     let mut view = VoterView::default();
     view.observe(&own);
     assert_eq!(view.incumbent().unwrap().address, "host0");
-    let candidate = changed(&nodes[2], |it| (it.role, it.promised) = (NodeRole::Candidate, NEXT_TERM));
+    let candidate = changed(&nodes[2], |it| {
+        it.role = NodeRole::Candidate;
+        it.promised = NEXT_TERM;
+    });
     for now in [TICK, TIMEOUT * 60] {
         assert!(view.defers(&[own.clone(), nodes[0].clone(), candidate.clone()], TIMEOUT, now));
         view.observe(&own);
@@ -265,7 +284,8 @@ fn f17_an_rw_in_doubt_lends_its_role_and_takes_it_back_once() {
 
     let caught_up = changed(&behind, |own| {
         log(own).doubt = None;
-        (own.attached, own.lease_expired) = (true, false);
+        own.attached = true;
+        own.lease_expired = false;
     });
     let moved_on = changed(&caught_up, |own| own.promised = NEXT_TERM.next_term());
     assert_eq!(comeback.clone().decide(&moved_on, TICK), None);

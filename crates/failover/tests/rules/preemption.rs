@@ -156,7 +156,8 @@ fn f14_restarted_ros_preempt_if_the_last_rw_is_among_them_with_its_whole_log() {
 #[test]
 fn f14_an_ro_that_is_catching_up_is_no_witness_that_the_rw_is_unreachable() {
     let mut ros = detached(3, 1);
-    (ros[1].attached, ros[1].lease_expired) = (true, true);
+    ros[1].attached = true;
+    ros[1].lease_expired = true;
     assert!(may_preempt(Fault::Unreachable, FIRST, TTL, &ros), "a link outlasts a frozen RW");
     ros[1].reached_epoch = Some(FIRST);
     assert!(!may_preempt(Fault::Unreachable, FIRST, TTL, &ros));
@@ -166,7 +167,10 @@ fn f14_an_ro_that_is_catching_up_is_no_witness_that_the_rw_is_unreachable() {
 #[test]
 fn f14_a_holder_is_serving_only_as_the_rw_with_enough_ros() {
     let ro = &detached(3, 1)[0];
-    let rw = changed(&cluster(3, 1)[0], |rw| (rw.followers, rw.silent_followers) = (1, 1));
+    let rw = changed(&cluster(3, 1)[0], |rw| {
+        rw.followers = 1;
+        rw.silent_followers = 1;
+    });
     assert!(finds_holder_serving(ro, id(0), Probe::Responded(&rw)));
     assert!(!finds_holder_serving(ro, id(0), Probe::Silent));
     assert!(!finds_holder_serving(&changed(ro, |ro| ro.promised = NEXT_TERM), id(0), Probe::Responded(&rw)));
