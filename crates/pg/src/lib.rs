@@ -37,7 +37,7 @@
 //! - A prepared statement survives the recreation of its table, unless the shape or a column that it uses has changed.
 //!   It then fails with "cached plan must not change result type" (0A000). The error responds to `Execute` instead of
 //!   `Bind` if `BindComplete` was sent already, as it can be in a long pipeline or before a write's separate `Execute`.
-//! - A first write omits its marker, with a warning, if a member runs `42e1fe9` or the marker exceeds a size limit.
+//! - A first write omits its marker, with a warning, if a member runs the first release or the marker exceeds a size limit.
 //! - A table's own column takes precedence over a hidden column of the same name.
 //! - An RO that forwards writes applies its own `entry_bytes_max` too. Its sessions share one of the RW's connections.
 //!

@@ -411,7 +411,9 @@ impl State {
         }
         let end = wal.appended().advance(record.log_bytes());
         if self.in_flight.front().is_some_and(|first| end.since(first.lsn) > wal.ring().bytes()) {
-            return Err(Error::Overloaded("the ring buffer is full of uncommitted writes".into()));
+            return Err(Error::Overloaded(
+                "the ring buffer has no room for this write until earlier ones commit".into(),
+            ));
         }
         let format = match write {
             Write::One(..) => formats::FIRST,
@@ -438,7 +440,9 @@ impl State {
 
 fn not_appended(error: AppendError) -> Error {
     match error {
-        AppendError::Overloaded => Error::Overloaded("the ring buffer is full of unflushed writes".into()),
+        AppendError::Overloaded => Error::Overloaded(
+            "the ring buffer has no room for this write until earlier ones are flushed".into(),
+        ),
         AppendError::DiskFull => Error::DiskFull,
         AppendError::Closed => Error::Stopping,
     }
