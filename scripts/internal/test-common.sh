@@ -21,8 +21,13 @@ cluster_tools=(--btrfs --etcd --postgres --prometheus --s3 --strace)
 
 step() { printf '\n== %s (%d s)\n' "$*" "$SECONDS"; }
 
-# A build that nobody repeats takes the least CPU time with one codegen unit per crate.
-build_without_increments() { export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1; }
+# The build for a whole run of the tests.
+build_without_increments() {
+    # A build that nobody repeats takes the least CPU time with one codegen unit per crate.
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+    # AWS-LC then takes its seed from the kernel alone. Measuring CPU jitter is slow, and tests start thousands of processes.
+    export AWS_LC_SYS_NO_JITTER_ENTROPY=1
+}
 
 # Every run selects the same packages and features, so all share one build.
 cargo_test() { cargo test --workspace "${features[@]}" --locked "$@"; }

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use std::{env, fs};
 
 use headwater_protocol::status::{NodeStatus, Role};
@@ -34,6 +35,19 @@ async fn take(file: &Path, what: &str) -> String {
     let text = eventually(what, async || fs::read_to_string(file).ok().filter(|text| !text.is_empty())).await;
     fs::remove_file(file).unwrap();
     text.trim().to_owned()
+}
+
+/// Like [`eventually`], for a check that starts programs. One takes a tenth of a second of CPU time in a debug build, so
+/// checks without a pause would occupy a core.
+pub(super) async fn poll_commands<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    eventually(what, async || {
+        let found = check().await;
+        if found.is_none() {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+        found
+    })
+    .await
 }
 
 impl Terminal {
@@ -120,7 +134,7 @@ impl Terminal {
 
     /// Repeats a command that changes nothing, until it succeeds.
     pub(super) async fn until_succeeds(&mut self, command: &str) {
-        eventually(command, async || (self.run(command, "").await.0 == 0).then_some(())).await;
+        poll_commands(command, async || (self.run(command, "").await.0 == 0).then_some(())).await;
     }
 
     /// Starts one etcd member, which serves on all of this network's addresses. `$etcd` is its process id.

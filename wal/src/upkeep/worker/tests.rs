@@ -1,4 +1,4 @@
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::mpsc;
 
 use super::Outcome::{Done, Ended, Failed, Idle};
@@ -77,17 +77,18 @@ fn u2_the_pause_doubles_up_to_its_limit() {
     );
 }
 
-/// Reports each round, and then sleeps for an hour.
+/// Reports each round, and then sleeps.
 struct Sleeper {
     rounds: mpsc::Sender<()>,
     fails: bool,
+    pause: Duration,
 }
 
 impl Job for Sleeper {
     type Error = &'static str;
 
     fn schedule(&self) -> Schedule {
-        Schedule::every(HOUR)
+        Schedule::every(self.pause)
     }
 
     fn round(&mut self, _: u32) -> Outcome<&'static str> {
@@ -103,14 +104,30 @@ impl Job for Sleeper {
 #[test]
 fn u2_a_wake_up_ends_a_poll_and_a_stop_also_ends_a_backoff() {
     let mut workers = Workers::default();
-    let [polling, failing] = [false, true].map(|fails| {
+    let [polling, _failing] = [false, true].map(|fails| {
         let (rounds, reported) = mpsc::channel();
-        let thread = workers.start("test", Sleeper { rounds, fails }).unwrap();
+        let thread = workers.start("test", Sleeper { rounds, fails, pause: HOUR }).unwrap();
         reported.recv().unwrap();
         thread.unpark();
         reported
     });
     polling.recv_timeout(Duration::from_secs(60)).unwrap();
     drop(workers);
-    assert_eq!(failing.iter().count(), 0);
+    assert!(polling.iter().count() < 10, "it has polled without a pause");
+}
+
+/// Writers wake the evicting thread at every write, also while the disk is full.
+#[test]
+fn u2_a_wake_up_does_not_end_a_backoff() {
+    let (rounds, reported) = mpsc::channel();
+    let pause = Duration::from_millis(50);
+    let count = Cell::new(0);
+    let is_stopped = || {
+        count.set(count.get() + reported.try_iter().count());
+        thread::current().unpark();
+        count.get() == 2
+    };
+    let began = Instant::now();
+    run(Sleeper { rounds, fails: true, pause }, &is_stopped);
+    assert!(began.elapsed() >= pause);
 }

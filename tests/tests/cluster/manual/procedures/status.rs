@@ -1,10 +1,10 @@
 //! What `headwater status`, the probes and the logs of a [`Site`] show.
 
 use headwater_protocol::status::{NodeReport, Role};
-use headwater_tests::cluster::eventually;
 use serde_json::Value;
 
 use super::site::Site;
+use crate::manual::terminal::poll_commands;
 
 /// A node accepts plaintext from its own host, which takes less CPU time.
 const POLL: &str = "command headwater --secret-file /etc/headwater/secret status --json 2>/dev/null";
@@ -40,7 +40,7 @@ impl Site {
     pub(super) async fn until<T>(&mut self, what: &str, mut find: impl FnMut(&Status) -> Option<T>) -> T {
         self.note(&format!("until {what}"));
         let mut shown = String::new();
-        eventually(what, async || {
+        poll_commands(what, async || {
             let (_, output) = self.terminal.run(POLL, "").await;
             let report: Value = serde_json::from_str(&output).ok()?;
             let nodes = report["nodes"].as_array()?.iter().filter(|node| node["status"].is_object());
