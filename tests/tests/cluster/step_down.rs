@@ -5,6 +5,7 @@ use std::time::Duration;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::promotion::hand_over;
 
 use crate::fixtures::failover::append;
 
@@ -17,9 +18,10 @@ async fn switchovers_under_load_reload_no_state() {
     let load = cluster.failover_load(100).await;
     // Every commit of the next RW now needs the previous one.
     cluster.ros[1].kill();
+    // Unlike the CLI, this does not wait ten seconds for the killed member while the load runs.
+    let client = cluster.client().await;
     for target in [&cluster.ros[0], &cluster.rw, &cluster.ros[0]] {
-        let promoted = target.cli(&format!("switchover --to {}", target.address())).expect_json(0).await;
-        assert_eq!(promoted["whole"], true);
+        hand_over(&client, target.name()).await;
         append(&target.client(PATIENCE).await, "after a switchover").await;
     }
     load.stop().await;
