@@ -5,6 +5,7 @@
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
 //! - [`nodejs`] skips a test that needs Node.js.
+//! - [`manual`] reads the current and the released manual.
 //! - [`batch`] sends encoded requests to either endpoint, at any pace.
 //! - [`application`] serves reads from an embedded replica.
 //! - [`reordering`] places a link's writes out of order.
@@ -15,6 +16,7 @@ pub mod s3;
 pub mod faulty_host;
 pub mod browser;
 pub mod nodejs;
+pub mod manual;
 pub mod batch;
 pub mod application;
 pub mod reordering;

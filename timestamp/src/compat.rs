@@ -12,7 +12,6 @@ use crate::{LamportTimestamp, Nanos, Stamp};
 /// Unlike [`LamportTimestamp`], this accepts a send time that equals `arrival`. If the clock can return one value twice,
 /// add 1 to `arrival`.
 #[deprecated(note = "use `LamportTimestamp`")]
-// Not hidden: rustdoc would omit its auto traits, which `scripts/check-api` compares.
 pub struct Lamport<F: Future> {
     timestamp: LamportTimestamp,
     /// The fetch that `get` has in flight, and when it was sent. The lock also serializes `load`.

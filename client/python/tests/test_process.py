@@ -1,9 +1,7 @@
-"""Forks, Ctrl-C, the interpreter's exit and the guide, each in a process of its own."""
+"""Forks, Ctrl-C and the interpreter's exit, each in a process of its own."""
 
-import re
 import subprocess
 import sys
-from pathlib import Path
 from textwrap import dedent
 
 import pytest
@@ -182,13 +180,3 @@ def test_a_view_stays_with_its_process_and_works_under_gevent(script, tmp_path):
             print(os.waitpid(child, 0)[1], count(), flush=True)
     """)
     assert output == "0 3\n0 6\n"
-
-
-@pytest.mark.parametrize("page", ["docs/guides/python.md", "docs/guides/views.md", "client/python/README.md"])
-def test_the_guide_runs(own_cluster, page, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    guide = (Path(__file__).parents[3] / page).read_text()
-    source = "".join(re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE))
-    expected = re.findall(r"print\(.*\)  # (.*)", source)
-    assert expected
-    assert run(source.replace("127.0.0.1:7600", own_cluster.rw)).splitlines() == expected

@@ -4,7 +4,6 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::{PrefixWatch, ShardLog, Step, Violation};
 
-// A re-export cannot carry a deprecation warning, but `scripts/check-api` cannot follow a generic type alias.
 #[doc(hidden)]
 pub use crate::view::LogView as View;
 

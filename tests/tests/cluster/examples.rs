@@ -7,6 +7,7 @@ use headwater_client::{Client, Consistency, Promotion, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
 use headwater_tests::internal::flags::API;
 use headwater_tests::internal::{NodeExt, Process, Relay, shard};
+use headwater_tests::manual::Manual;
 use headwater_tests::nodejs;
 use headwater_tests::promotion::{hand_over, promote};
 use rustix::process::Signal;
@@ -49,9 +50,32 @@ impl Example {
 }
 
 fn config_store(nodes: &[&str], command: &str) -> Example {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../client/examples/config-store.mjs");
+    config_store_of(&Manual::Current, nodes, command)
+}
+
+fn config_store_of(manual: &Manual, nodes: &[&str], command: &str) -> Example {
+    let script = manual.path("client/examples/config-store.mjs");
     let urls = format!("http://{}", nodes.join(",http://"));
-    Example::start(Command::new("node").args([script, &urls]).args(command.split(' ')))
+    Example::start(Command::new("node").arg(script).arg(urls).args(command.split(' ')))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_of_the_released_config_store_works_through_an_ro() {
+    if nodejs::is_missing() {
+        return;
+    }
+    let released = Manual::released();
+    let cluster = Cluster::start_of_equals(&API, &["tcp"]).await;
+    let ro = cluster.ros[0].http_address().await;
+    let start = |command| config_store_of(&released, &[&ro], command);
+    let watch = start("watch");
+    for (command, result) in
+        [("set n 1", "n = 1"), ("add n 2", "n = 3"), ("delete n", "n is unset"), ("set n 0", "n = 0")]
+    {
+        assert_eq!(start(command).exits_with(0).await, result);
+        assert_eq!(start("get n").exits_with(0).await, result);
+        watch.printed(result).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

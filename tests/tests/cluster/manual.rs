@@ -13,11 +13,14 @@ mod new_cluster;
 mod page;
 mod procedures;
 mod reference;
+mod released_rust;
 mod syntax;
 mod terminal;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use headwater_tests::manual::Manual;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -51,6 +54,12 @@ fn front_pages() -> [PathBuf; 4] {
 /// The front pages and all pages under `docs`.
 fn manual() -> impl Iterator<Item = PathBuf> {
     topics().chain(pages("docs")).chain(front_pages())
+}
+
+/// All pages of the released manual.
+fn released_pages(released: &Manual) -> impl Iterator<Item = PathBuf> {
+    let files = files(&released.path("")).into_iter();
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
 }
 
 /// Reads a file, relative to the repository.

@@ -8,7 +8,9 @@ use headwater_tests::cluster::program;
 #[test]
 fn programs_are_newer_than_their_sources() {
     let modified = |path: &Path| fs::metadata(path).unwrap().modified().unwrap();
-    for binary in ["rw-node", "ro-node", "headwater", "ro-node-ablations", "embedded-test-app"].map(program) {
+    let names =
+        ["rw-node", "ro-node", "headwater", "ro-node-ablations", "embedded-test-app", "released-program"];
+    for binary in names.map(program) {
         // Cargo lists a binary's sources in a Makefile rule beside it.
         let rule = fs::read_to_string(binary.with_extension("d")).unwrap().replace("\\ ", "\0");
         let sources = rule.split_whitespace().skip(1).map(|source| source.replace('\0', " "));

@@ -26,6 +26,7 @@ mod copy;
 mod batches;
 mod materialize;
 mod forwarding;
+mod manual;
 
 use headwater_tests::cluster::Cluster;
 use headwater_tests::internal::flags::PG_LISTEN;

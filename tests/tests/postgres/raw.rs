@@ -53,6 +53,17 @@ impl Raw {
         self.ask(extended_query(sql, parameters)).await.unwrap()
     }
 
+    /// Like [`Raw::execute`], with results in text.
+    pub(crate) async fn execute_as_text(&mut self, sql: &str, parameters: &[&str]) -> Vec<String> {
+        let mut messages = extended_query(sql, parameters);
+        for message in &mut messages {
+            if let PgWireFrontendMessage::Bind(bind) = message {
+                bind.result_column_format_codes.clear();
+            }
+        }
+        self.ask(messages).await.unwrap()
+    }
+
     /// Asserts that one cancel request ends the statement, in the simple and in the extended protocol.
     pub(crate) async fn assert_cancellable(&mut self, sql: &str) {
         for query in [vec![PgWireFrontendMessage::Query(Query::new(sql.into()))], extended_query(sql, &[])] {

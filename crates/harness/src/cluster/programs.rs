@@ -62,6 +62,7 @@ fn build(output_dir: &Path, ablations: bool) -> Result<(), String> {
         cargo.args(["--bin", ABLATIONS, "--features=headwater-server/ablations"]);
     } else {
         cargo.args(["--bin=rw-node", "--bin=ro-node", "--bin=headwater", "--bin", TEST_APPLICATION]);
+        cargo.arg("--bin=released-program");
     }
     if cfg!(feature = "verbs") {
         cargo.arg("--features=verbs");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_client::{FeedStart, RetentionPolicy};
 use headwater_protocol::commit::Outcome;
-use headwater_protocol::internal::WriteAttempt;
+use headwater_protocol::internal::{Author, Hop, WriteAttempt};
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_protocol::v2::{Request, Response};
@@ -29,6 +29,10 @@ fn with_id(id: RequestId, retried_since: Option<Lsn>) -> Request {
     Request::WithId(Box::new((attempt, write(Action::Delete, None))))
 }
 
+fn forwarded(hop: Hop) -> Request {
+    Request::Forwarded(Box::new((hop, Request::LogEnd)))
+}
+
 #[test]
 fn requests() {
     let consistency = Consistency::Strong;
@@ -51,6 +55,8 @@ fn requests() {
         ),
         ("sync", Request::Sync { consistency, floor: LSN }),
         ("tombstone-age", Request::SetRetention { policy: policy.into(), mode: None }),
+        ("to-any-node", forwarded(Hop::ToAnyNode)),
+        ("to-rw", forwarded(Hop::ToRw(Author { user: "u".into(), is_sql: true }))),
     ] {
         assert_request(FILE, name, request);
     }

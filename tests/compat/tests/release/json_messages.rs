@@ -1,6 +1,7 @@
 //! The JSON messages: the replication handshake, control commands and node status.
 
 use headwater_protocol::formats::WithFormats;
+use headwater_protocol::internal::WithStandby;
 use headwater_protocol::order::{AdminCommand, Obeyed, Order};
 use headwater_protocol::replication::{ToRo, ToRw};
 use headwater_protocol::status::{NodeReport, NodeStatus};
@@ -43,6 +44,16 @@ fn every_message_decodes_and_encodes() {
             other => panic!("unknown message type {other}"),
         }
     }
+}
+
+#[test]
+fn the_messages_of_db3af3b2_decode_and_encode() {
+    let message = |name| fixture_value("messages-db3af3b2.txt", name);
+    round_trip::<WithFormats<ToRw>>(&message("to-rw/hello"));
+    round_trip::<WithFormats<WithStandby<ToRo>>>(&message("to-ro/welcome"));
+    round_trip::<WithFormats<Order>>(&message("order/members"));
+    round_trip::<NodeReport>(&message("report/rw"));
+    round_trip::<NodeReport>(&message("report/ro"));
 }
 
 /// Covers the fields that `status.txt` cannot, because a healthy cluster leaves them out or null.

@@ -24,7 +24,7 @@ use crate::support::{LONG_LEASE, cli, closed_address, fixture_lines, fixture_val
 const WRITE: u64 = 1;
 const NOTIFY: u64 = 2;
 const READ: u64 = 3;
-const LOG: u64 = 1;
+pub(crate) const LOG: u64 = 1;
 const TIMESTAMPS: u64 = 2;
 const PROGRESS: u64 = 3;
 const WRITABLE: u64 = 1 << 32;
@@ -51,9 +51,14 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(mut stream: TcpStream) -> Peer {
+    pub(crate) fn new(stream: TcpStream) -> Peer {
+        Peer::speaking(1, stream)
+    }
+
+    /// A peer that offers the protocol versions from 1 to `newest`.
+    pub(crate) fn speaking(newest: u8, mut stream: TcpStream) -> Peer {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(b"HDWTRREP\x01\0\x01\0\0\0\0\0").unwrap();
+        stream.write_all(&[&b"HDWTRREP"[..], &[newest, 0, 1, 0, 0, 0, 0, 0]].concat()).unwrap();
         let mut peer = Peer { stream, memory: BTreeMap::new() };
         let preamble: [u8; 16] = peer.bytes();
         // The newest supported version may rise. The oldest stays 1.
@@ -103,7 +108,7 @@ impl Peer {
     }
 
     /// Applies the node's writes to `region` until word `at` reaches `minimum`, and returns that word.
-    fn wait_for(&mut self, region: u64, at: u64, minimum: u64) -> u64 {
+    pub(crate) fn wait_for(&mut self, region: u64, at: u64, minimum: u64) -> u64 {
         let start = Instant::now();
         while self.memory.get(&at) < Some(&minimum) {
             assert!(start.elapsed() < PATIENCE, "word {at} of region {region} did not reach {minimum}");

@@ -6,7 +6,7 @@
 
 mod format_3;
 mod format_4;
-mod steps;
+pub(crate) mod steps;
 
 use std::path::Path;
 
@@ -178,7 +178,7 @@ impl Release {
     async fn restore(&self) {
         let dir = unpack(self.fixture);
         let dir = dir.path();
-        for name in restore(dir) {
+        for name in restore(dir, "") {
             let mut node = self.node(dir, name);
             node.start().await;
             self.assert_state(dir, &node).await;
@@ -197,7 +197,7 @@ impl Release {
     }
 }
 
-async fn until_rw(voters: &[Node]) -> &Node {
+pub(crate) async fn until_rw(voters: &[Node]) -> &Node {
     eventually("a voter becomes the RW", async || {
         for node in voters {
             if node.status().await.role == Role::Rw {

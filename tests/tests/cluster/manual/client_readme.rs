@@ -1,6 +1,7 @@
 //! The Rust client's README repeats code from its guide, whose examples are doctests of `headwater-client`.
 
-use super::commands::blocks;
+use headwater_tests::manual::blocks;
+
 use super::read;
 
 #[test]

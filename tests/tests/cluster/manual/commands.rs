@@ -1,6 +1,7 @@
 //! Extracts the commands from a page.
 
-use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+use headwater_tests::manual::blocks;
+use pulldown_cmark::{Event, Options, Parser};
 
 pub(super) const PROGRAMS: [&str; 3] = ["headwater", "rw-node", "ro-node"];
 
@@ -24,23 +25,6 @@ pub(super) fn words(command: &str) -> Vec<&str> {
 
 pub(super) fn program_of(command: &str) -> &str {
     words(command).first().unwrap_or(&"")
-}
-
-/// The language and text of each code block.
-pub(super) fn blocks(markdown: &str) -> Vec<(String, String)> {
-    let (mut blocks, mut open) = (Vec::new(), None);
-    for event in Parser::new(markdown) {
-        match (event, &mut open) {
-            (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))), _) => {
-                open = Some((language.to_string(), String::new()))
-            }
-            (Event::Start(Tag::CodeBlock(_)), _) => open = Some(Default::default()),
-            (Event::Text(text), Some((_, code))) => code.push_str(&text),
-            (Event::End(TagEnd::CodeBlock), _) => blocks.extend(open.take()),
-            _ => {}
-        }
-    }
-    blocks
 }
 
 pub(super) fn inline_code(markdown: &str) -> impl Iterator<Item = String> {

@@ -36,7 +36,7 @@ pub(super) async fn deploy(page: &mut Page) {
 }
 
 async fn bootstrap(page: &mut Page) {
-    let on_the_page = Section::new("deploy.md", "Debian, Ubuntu").commands().into_iter();
+    let on_the_page = Section::find(&page.markdown, "Debian, Ubuntu").commands().into_iter();
     let on_the_page =
         Vec::from_iter(on_the_page.skip_while(|command| !command.starts_with("headwater init")));
     assert!(on_the_page.len() <= 10);

@@ -1,13 +1,17 @@
 //! Every command in a shell block runs, or is exempt for a stated reason. A scenario supplies the steps that its page gives in prose.
+//!
+//! This holds for the released manual too. Keep a scenario for as long as either edition has its page.
 
 use headwater_tests::cluster::{eventually, program};
+use headwater_tests::manual::{Manual, blocks};
 use headwater_tests::nodejs;
 use serde_json::Value;
 
 use super::deploy::deploy;
 use super::failover::failover;
 use super::page::{Page, runnable};
-use super::{manual, read, root};
+use super::released_rust::released_program;
+use super::{manual, read, released_pages};
 
 macro_rules! scenarios {
     ($($scenario:ident: $path:literal,)*) => {
@@ -46,13 +50,31 @@ pub(super) const PROCEDURES: [&str; 2] = ["docs/operations/etcd.md", "docs/opera
 #[test]
 fn every_page_with_commands_has_a_scenario() {
     let pages = [PAGES, &PROCEDURES, &[SECURITY]].concat();
-    for path in manual().filter(|path| !pages.iter().any(|page| path.ends_with(page))) {
+    let released = Manual::released();
+    let all = manual().chain(released_pages(&released));
+    for path in all.filter(|path| !pages.iter().any(|page| path.ends_with(page))) {
         let commands = runnable(&read(&path));
         assert!(
             commands.is_empty(),
             "{}: add a scenario, or a reason to NOT_RUN: {commands:#?}",
             path.display()
         );
+    }
+}
+
+/// The tests of these pages know only the current edition, so they cover the released one while it has no other code.
+#[test]
+fn the_released_procedures_and_migrations_are_still_shown() {
+    let released = Manual::released();
+    let current = Vec::from_iter(manual().flat_map(|page| blocks(&read(page))));
+    for page in [&PROCEDURES[..], &["docs/guides/postgres-migration.md"]].concat() {
+        for block in blocks(&released.read(page)) {
+            assert!(
+                current.contains(&block),
+                "run this block of the released {page} in a test:\n{}",
+                block.1
+            );
+        }
     }
 }
 
@@ -65,8 +87,11 @@ async fn quickstart(page: &mut Page) {
     if nodejs::is_missing() {
         return page.skip_rest();
     }
-    page.terminal.succeed(&format!("ln -s '{}' client", root().join("client").display())).await;
-    let worker = format!("'{}'", program("examples/leader_election").display());
+    page.terminal.succeed(&format!("ln -s '{}' client", page.manual.path("client").display())).await;
+    let worker = match page.manual {
+        Manual::Released(_) => released_program("leader_election"),
+        Manual::Current => format!("'{}'", program("examples/leader_election").display()),
+    };
     page.replace("target/demo/examples/leader_election", &worker);
     page.replace("head job/output", "head job/output --deadline 50s");
     page.replace("worker-1 &", "worker-1 &>>~/.log &");
@@ -128,7 +153,21 @@ async fn feed(page: &mut Page) {
 }
 
 async fn http(page: &mut Page) {
-    page.run_until("feed").await;
+    let json = |output: &str| serde_json::from_str::<Value>(output).expect(output);
+    assert_eq!(json(page.output_of("-d placed").await)["seqno"], 0);
+    let head = page.output_of("-si").await.to_lowercase();
+    assert!(head.starts_with("http/1.1 200") && head.contains("etag: \"0\""), "{head}");
+    assert_eq!(json(page.output_of("-d paid").await)["seqno"], 1);
+    let error = json(page.output_of("-d lost").await)["error"].take();
+    assert!(
+        error["code"] == "mismatch" && error["head"] == 1 && error["outcome_unknown"] == false,
+        "{error}"
+    );
+    assert_eq!(json(page.output_of("-d shipped").await)["seqno"], 2);
+    let events = page.output_of("feed").await.lines().filter_map(|line| line.strip_prefix("data: "));
+    let commits = events.filter_map(|event| json(event)["changes"][0]["data"].as_str().map(str::to_owned));
+    assert_eq!(Vec::from_iter(commits), ["placed", "paid", "shipped"]);
+
     let scan: Value =
         serde_json::from_str(&page.terminal.succeed("headwater scan orders/1 --json").await).unwrap();
     let entries = scan["entries"].as_array().unwrap().iter().map(|entry| &entry["data"]);

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use headwater_tests::cluster::report_skipped;
+use headwater_tests::manual::{Manual, blocks};
 
-use super::commands::{Example, blocks, examples, program_of};
-use super::read;
+use super::commands::{Example, examples, program_of};
 use super::terminal::Terminal;
 
 /// Prefixes of the commands that are not run, and why.
@@ -70,22 +70,29 @@ fn exit_code(shown: &str) -> u8 {
 
 pub(super) struct Page {
     pub(super) terminal: Terminal,
-    markdown: String,
+    pub(super) manual: Manual,
+    pub(super) markdown: String,
+    /// What the last command printed.
+    output: String,
     remaining: VecDeque<Example>,
 }
 
 impl Page {
-    /// Runs `scenario`, and then the commands that it has not run.
-    pub(super) async fn follow(path: &str, scenario: impl AsyncFnOnce(&mut Page)) {
-        let Some(terminal) = Terminal::open().await else {
-            return report_skipped("this user cannot create namespaces");
-        };
-        let markdown = read(path);
-        let mut page = Page { terminal, remaining: runnable(&markdown), markdown };
-        assert!(!page.remaining.is_empty(), "{path} has no commands");
-        scenario(&mut page).await;
-        while !page.remaining.is_empty() {
-            page.run_next().await;
+    /// For each edition of the page, runs `scenario`, and then the commands that it has not run.
+    pub(super) async fn follow(path: &str, scenario: impl AsyncFn(&mut Page)) {
+        for manual in Manual::editions_of(path) {
+            println!("Following {path} of {}", manual.name());
+            let Some(terminal) = Terminal::open().await else {
+                return report_skipped("this user cannot create namespaces");
+            };
+            let markdown = manual.read(path);
+            let remaining = runnable(&markdown);
+            assert!(!remaining.is_empty(), "{path} has no commands");
+            let mut page = Page { terminal, manual, markdown, output: String::new(), remaining };
+            scenario(&mut page).await;
+            while !page.remaining.is_empty() {
+                page.run_next().await;
+            }
         }
     }
 
@@ -134,6 +141,14 @@ impl Page {
         if let Some(shown) = shown {
             assert!(matches_shown(&output, &shown), "{command}\n{output}\nThe page shows:\n{shown}");
         }
+        self.output = output;
         command
+    }
+
+    /// Runs the commands up to the next one that contains `text`, and returns what that one printed.
+    pub(super) async fn output_of(&mut self, text: &str) -> &str {
+        self.run_until(text).await;
+        self.run_next().await;
+        &self.output
     }
 }

@@ -1,13 +1,14 @@
-//! Commands in running text and tables parse. They may be incomplete, so each is run with `--help`.
+//! Commands in the running text and tables of both manuals parse. They may be incomplete, so each is run with `--help`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use headwater_tests::cluster::program;
+use headwater_tests::manual::Manual;
 
 use super::commands::{PROGRAMS, inline_code, program_of, words};
 use super::reference::listed;
-use super::{manual, read};
+use super::{manual, read, released_pages};
 
 /// Turns a word of a synopsis into an argument: the first alternative, with a value for a typed placeholder.
 fn argument(word: &str) -> &str {
@@ -27,7 +28,8 @@ fn argument(word: &str) -> &str {
 fn inline_commands_parse() {
     let subcommands = listed(&["headwater"], "Commands:");
     let mut commands = BTreeSet::new();
-    for page in manual() {
+    let released = Manual::released();
+    for page in manual().chain(released_pages(&released)) {
         for code in inline_code(&read(&page)) {
             let is_synopsis = page.ends_with("cli.md") || code.contains(" --");
             if PROGRAMS.contains(&program_of(&code)) {

@@ -64,6 +64,9 @@ impl Terminal {
         shell.env_clear().env("PATH", path).env("HOME", dir.path()).current_dir(&dir).stdin(Stdio::piped());
         let mut terminal = Terminal { shell: shell.spawn().unwrap(), dir, nodes: Vec::new(), started: 0 };
         terminal.succeed("set -o pipefail; ip link set lo up && for i in {1..9}; do ip address add 10.0.0.$i dev lo; done").await;
+        // A test's CPU time includes only the processes that were waited for, and the kernel would end these unobserved.
+        // The shell has the id 1 only in its own PID namespace, which contains nothing but what it has started.
+        terminal.succeed("[ $$ = 1 ] && trap '{ kill -KILL -1; wait; } 2>/dev/null' EXIT").await;
         Some(terminal)
     }
 

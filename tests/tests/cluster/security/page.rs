@@ -2,10 +2,11 @@
 
 use headwater_protocol::status::Role;
 use headwater_tests::internal::Process;
+use headwater_tests::manual::Manual;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../../docs/operations/security.md");
+const PAGE: &str = "docs/operations/security.md";
 
 /// Starts a command that the page runs in the background.
 fn start_job(dir: &Path, line: &str) -> Process {
@@ -35,8 +36,15 @@ async fn settled(nodes: &[Node]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_sets_up_tls_for_a_host_name_switches_over_and_rotates_secrets() {
+    for manual in Manual::editions_of(PAGE) {
+        println!("Following {}", manual.name());
+        follow(manual.read(PAGE)).await;
+    }
+}
+
+async fn follow(mut page: String) {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, mut page) = (dir.path(), PAGE.to_owned());
+    let dir = dir.path();
     let nodes = [7600, 7610, 7620].map(|port| {
         let mut node = Node::elsewhere(&format!("localhost:{}", free_port()));
         page = page.replace(&format!("localhost:{port}"), node.address());

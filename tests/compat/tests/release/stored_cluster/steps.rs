@@ -19,7 +19,7 @@ use crate::client_protocol_2::call;
 use crate::stored_data::{self, NODES, assert_shards, file_names, readdress, remove_files};
 use crate::support::{cli, closed_address, command, read_json, succeed};
 
-pub(super) fn expected(dir: &Path, key: &str) -> Value {
+pub(crate) fn expected(dir: &Path, key: &str) -> Value {
     read_json(dir.join("expected.json"))[key].take()
 }
 
@@ -57,20 +57,20 @@ pub(super) async fn start_cluster(dir: &Path, nodes: &mut [Node]) {
 }
 
 /// After a write, the archive has log objects from both versions.
-pub(super) async fn assert_archive_continues(dir: &Path, rw: &Node) {
+pub(crate) async fn assert_archive_continues(dir: &Path, rw: &Node) {
     rw.until("the write is archived", |status| status.positions.archived >= status.positions.visible).await;
     succeed(&mut command(dir, "headwater archive verify archive"));
 }
 
 /// Verifies the archive, and restores it with and without its checkpoints. Returns the new directories' names.
-pub(super) fn restore(dir: &Path) -> [&'static str; 2] {
+pub(crate) fn restore(dir: &Path, flags: &str) -> [&'static str; 2] {
     let archive = dir.join("archive");
     succeed(&mut command(dir, "headwater archive verify archive"));
-    succeed(&mut command(dir, "headwater restore archive --to from-checkpoint"));
+    succeed(&mut command(dir, &format!("headwater restore archive --to from-checkpoint {flags}")));
     for epoch in file_names(&archive) {
         remove_files(&archive.join(epoch), |file| file.ends_with(".checkpoint"));
     }
-    succeed(&mut command(dir, "headwater restore archive --to from-log"));
+    succeed(&mut command(dir, &format!("headwater restore archive --to from-log {flags}")));
     ["from-checkpoint", "from-log"]
 }
 

@@ -1,8 +1,9 @@
 //! A section of a page in docs/operations, from which a test takes its commands.
 
+use headwater_tests::manual::blocks;
 use pulldown_cmark::{Event, Parser, Tag};
 
-use crate::manual::commands::{blocks, examples, inline_code};
+use crate::manual::commands::{examples, inline_code};
 use crate::manual::read;
 
 pub(in crate::manual) struct Section {
@@ -13,8 +14,11 @@ pub(in crate::manual) struct Section {
 
 impl Section {
     pub(super) fn all(page: &str) -> Vec<Section> {
-        let markdown = read(format!("docs/operations/{page}"));
-        let events = Parser::new(&markdown).into_offset_iter();
+        Section::all_in(&read(format!("docs/operations/{page}")))
+    }
+
+    fn all_in(markdown: &str) -> Vec<Section> {
+        let events = Parser::new(markdown).into_offset_iter();
         let headings = events.filter(|(event, _)| matches!(event, Event::Start(Tag::Heading { .. })));
         let bounds = Vec::from_iter(headings.map(|(_, range)| range.start).chain([markdown.len()]));
         Vec::from_iter(bounds.windows(2).map(|bounds| {
@@ -24,8 +28,13 @@ impl Section {
     }
 
     pub(in crate::manual) fn new(page: &str, heading: &str) -> Section {
-        let found = Section::all(page).into_iter().find(|section| section.heading == heading);
-        found.unwrap_or_else(|| panic!("{page} has no section `{heading}`"))
+        Section::find(&read(format!("docs/operations/{page}")), heading)
+    }
+
+    /// The section with that heading in the text of a page.
+    pub(in crate::manual) fn find(markdown: &str, heading: &str) -> Section {
+        let found = Section::all_in(markdown).into_iter().find(|section| section.heading == heading);
+        found.unwrap_or_else(|| panic!("the page has no section `{heading}`"))
     }
 
     /// The commands of its shell blocks.
