@@ -44,7 +44,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", value_parser = programs_dir)]
     programs: Option<PathBuf>,
     /// Directory with the rw-node and ro-node of another build, to compare `builds`, `mix` and read latency with.
-    /// `scripts/bench peers --baseline 0.1.0` or `0.1.1` builds that release
+    /// `scripts/build-release` builds the last release
     #[arg(long, value_name = "DIR", value_parser = programs_dir)]
     baseline: Option<PathBuf>,
     /// Directory for the data of ROs, standbys and etcd followers, ideally on another disk [default: TMPDIR]

@@ -140,8 +140,8 @@ const TARGETS: &[Target] = &[
         Ratio(WRITE_RATE, "no checkpoint"),
     ),
     at_most(1.2, "memory of the process / data").on("memory", "", Per("/bytes", "/data_bytes")),
-    at_most(0.5, "RW restart / baseline").on("restart", "this build", Ratio("/rw_s", "baseline")),
-    at_most(0.5, "RO restart / baseline").on("restart", "this build", Ratio("/ro_s", "baseline")),
+    at_most(1.1, "RW restart / baseline").on("restart", "this build", Ratio("/rw_s", "baseline")),
+    at_most(1.1, "RO restart / baseline").on("restart", "this build", Ratio("/ro_s", "baseline")),
     at_most(2.0, "outage after the RW is killed, s").on("fault", "RwKilled", Field("/outage_s")),
     at_most(8.0, "outage after any single fault, s").on("fault", "", Field("/outage_s")),
     at_most(2.0, "outage without etcd, s").on(WITHOUT_ETCD, "", Field("/outage_s")),
@@ -199,7 +199,7 @@ pub(crate) fn main(Args { rounds, baseline, only, faults, python, seconds, raw, 
     }
     let results = Run::new(raw, raw::plain)?.execute(None, async |run| {
         if matches!(only, None | Some(Part::Restart)) {
-            let cluster = data::filled_cluster(run, only.is_some(), baseline.is_some()).await?;
+            let cluster = data::filled_cluster(run, only.is_some()).await?;
             restarts::measure(run, cluster, baseline.as_deref(), rounds.get()).await?;
         }
         match only {

@@ -57,7 +57,7 @@ pub(crate) const TARGETS: &[Target] = &[
         .on(SINGLE, LONE.0, Computed(|row| row.get(WRITE_P50) / write_floor(row))),
     at_most(2.0, "from the writer's answer to a reader at an RO / half a round trip")
         .on(VISIBLE, SHM.0, Computed(|row| 2.0 * row.get(LATENCY) / row.at(SINGLE).of("round trip").get(LATENCY))),
-    at_least(1.7, "the mix: CaS/s / baseline").on(MIX, SHM.0, Ratio(WRITE_RATE, BASELINE_SHM.0)),
+    at_least(0.9, "the mix: CaS/s / baseline").on(MIX, SHM.0, Ratio(WRITE_RATE, BASELINE_SHM.0)),
     at_most(1.2, "the mix: growth of the RW's anonymous memory / live data")
         .on(MIX, SHM.0, Computed(|row| memory(row, 0))),
     at_most(1.2, "the mix: growth of the larger RO's anonymous memory / live data")

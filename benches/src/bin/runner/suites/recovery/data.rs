@@ -78,19 +78,10 @@ fn memory(cluster: &Headwater) -> [u64; 2] {
 
 /// With `one_checkpoint`, the log after it replaces half of the entries. Otherwise, entries are replaced until the RW
 /// has written two more checkpoints.
-pub(super) async fn filled_cluster(
-    run: &mut Run,
-    one_checkpoint: bool,
-    has_baseline: bool,
-) -> Result<Headwater> {
-    let mut cluster = cluster(2, "shm")?;
-    // A release must be able to open the data. It does not know this flag, which only the bootstrap needs.
-    if has_baseline {
-        cluster.node_mut(0).set("log-format-max", 1);
-    }
-    let mut cluster =
+pub(super) async fn filled_cluster(run: &mut Run, one_checkpoint: bool) -> Result<Headwater> {
+    let cluster = cluster(2, "shm")?;
+    let cluster =
         if one_checkpoint { cluster.set("checkpoint-bytes", FILL_LOG) } else { cluster }.launch().await?;
-    cluster.node_mut(0).unset("log-format-max");
     let (rw, empty, began) = (cluster.rw(), memory(&cluster), Instant::now());
     let mut record =
         |name, rate| run.record(Sample::new("writes", name, 0, json!({ "writes": { "per_s": rate } })));
