@@ -8,9 +8,6 @@ use comfy_table::{CellAlignment, Table, presets};
 use plotters::prelude::*;
 use serde::Serialize;
 
-#[allow(deprecated)]
-pub use crate::compat::goals;
-
 const WIDTH: u32 = 760;
 const BAR: u32 = 34;
 

@@ -22,14 +22,11 @@
 //! (`headwater doctor --data-dir DIR`), each RO's transport, the entry size, the numbers of clients and
 //! connections, and whether the load is closed or open loop.
 
-mod compat;
 #[cfg(feature = "peers")]
 pub mod figures;
 #[cfg(feature = "peers")]
 pub mod system;
 
-#[allow(deprecated)]
-pub use compat::{Near, timestamp};
 #[cfg(feature = "workers")]
 pub use headwater_harness::bench::workers;
 pub use headwater_harness::bench::{load, machine};

@@ -14,8 +14,6 @@ use bytes::Bytes;
 use headwater_harness::cluster::Member;
 use tempfile::TempDir;
 
-#[allow(deprecated)]
-pub use crate::compat::{Topology, Transport};
 pub use cluster::{Headwater, program};
 pub use etcd::Etcd;
 pub use postgresql::{Isolation, Postgresql, Standby};

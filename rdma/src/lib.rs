@@ -119,8 +119,6 @@ pub mod tcp;
 #[cfg(not(headwater_loom))]
 #[cfg_attr(not(feature = "verbs"), path = "verbs/absent.rs")]
 pub mod verbs;
-#[cfg(not(headwater_loom))]
-mod compat;
 
 use std::fmt;
 use std::future::Future;
@@ -140,10 +138,6 @@ pub use poller::{BUSY_POLL_MAX, Poller};
 pub use read_many::ReadMany;
 pub use region::{Region, RegionError};
 pub use transfer::{LinkStats, Source, Transfer, TransferId};
-
-#[allow(deprecated)]
-#[cfg(not(headwater_loom))]
-pub use crate::compat::Why;
 
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]

@@ -70,8 +70,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::closing::{Closing, Threads};
-#[allow(deprecated)]
-pub use crate::compat::{link, route};
 use crate::error::{CloseReason, LinkError};
 use crate::export::{EXPORTS_MAX, Export, RegionId};
 use crate::{Link, LinkStats, Post, Progress, Read, Region, Transfer, TransferId, Transport};

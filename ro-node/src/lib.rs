@@ -14,7 +14,6 @@
 //! # Invariants
 //!
 //! - An RO with a data directory writes the received log to it, and restarts from it.
-//! - Log targets are stable names (`LOG_TARGET`), and can differ from the module path.
 //!
 //! # Threads
 //!
@@ -35,7 +34,6 @@ mod replication;
 mod storage;
 mod service;
 mod clock;
-mod compat;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,8 +54,6 @@ use headwater_wal::{AnyRecord, LogState, OpenError};
 use thiserror::Error;
 use uuid::Uuid;
 
-#[allow(deprecated)]
-pub use crate::compat::{Beginning, Kept, follow, follow_v2};
 pub use crate::config::Config;
 pub use crate::initial_state::{DurableLog, InitialState};
 use crate::replication::follower::{FinalLog, FollowError, Follower, FollowerTask};

@@ -10,8 +10,8 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, LookupQuery, Operation, Origin, Reply,
-    Service, SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
+    SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::order::AdminCommand;
@@ -99,7 +99,7 @@ impl Service for Ro {
         reads: &mut dyn Iterator<Item = Lookup>,
         deadline: Instant,
     ) -> BoxFuture<'static, bool> {
-        self.state.prefetch(reads.map(LookupQuery::from), deadline)
+        self.state.prefetch(reads.map(Lookup::from), deadline)
     }
 
     fn serve_heads(&self, heads: &HeadRun<'_>) {

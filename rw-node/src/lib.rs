@@ -23,7 +23,6 @@
 //! - Records commit in log order, and no client sees a record before it is stamped (W3).
 //! - No response depends on an uncommitted record (W4).
 //! - A slow RO delays a commit only if a commit mode or a read lease requires that RO (S5, L1).
-//! - Log targets are stable names (`LOG_TARGET`), and can differ from the module path.
 //!
 //! # Threads
 //!
@@ -69,7 +68,6 @@ mod erasure;
 mod storage;
 mod service;
 mod final_state;
-mod compat;
 #[doc(hidden)]
 pub mod internal;
 
@@ -103,8 +101,6 @@ use tokio::task::JoinHandle;
 use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
-#[allow(deprecated)]
-pub use crate::compat::{Holds, Mandate, ModeChange, ReignError, reign, run, run_epoch};
 pub use crate::config::Config;
 use crate::config::WhenShort;
 use crate::final_state::FinalState;
@@ -153,16 +149,6 @@ pub enum RwError {
 
 fn io_error(doing: &'static str) -> impl FnOnce(std::io::Error) -> RwError {
     move |source| RwError::Io { doing, source }
-}
-
-/// Why the RW role ended without an error.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
-    /// The process is shutting down.
-    Stopped,
-    /// The node stepped down: for a promotion, or because it was superseded, its history forked or it lost
-    /// its etcd leader lease.
-    StoodDown,
 }
 
 /// See [`internal::serve_epoch`].

@@ -22,11 +22,8 @@ mod layout;
 mod table;
 mod lamport;
 mod position;
-mod compat;
 
 pub use clock::lease_clock_us;
-#[allow(deprecated)]
-pub use compat::Lamport;
 pub use lamport::{LamportTimestamp, Nanos, Stamp};
 pub use layout::{InvalidLayout, Layout, SLOTS_MAX};
 pub use position::{Position, Reached};

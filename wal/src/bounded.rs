@@ -209,4 +209,11 @@ impl DataDir {
         })?;
         Ok(cuts)
     }
+
+    /// Loads the newest valid checkpoint without the log and without a memory limit. Also returns its metadata and horizon.
+    pub fn load_checkpoint(&self) -> Result<(ShardLog, Option<(Metadata, Lsn)>), OpenError> {
+        let ((log, _), found) =
+            self.load_checkpoint_within(&Budget::unlimited(), &|| Ok(Default::default()))?;
+        Ok((log, found))
+    }
 }

@@ -96,9 +96,6 @@ pub(crate) use load::{Missing, load_within, verify_while};
 pub use load::{evicted_memory, load, load_available, resident_memory, verify};
 pub use write::{write, write_quiescent, write_with_pauses};
 
-#[allow(deprecated)]
-pub use crate::compat::{About, set_aside, write_alone};
-
 /// Extension of a checkpoint that could not be read.
 pub(crate) const DAMAGED: &str = "damaged";
 

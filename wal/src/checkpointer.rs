@@ -18,9 +18,6 @@ use crate::segment::{files_with, remove_if_exists, sync_dir};
 use crate::upkeep::plan::{self, CHECKPOINTS_KEPT, Reason};
 use crate::upkeep::{Job, Outcome, Schedule, StopSignal, Workers};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_wal::checkpoint::keeper";
-
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -144,9 +141,9 @@ impl Job for Checkpointing {
 
     fn log(&self, error: &Failure) {
         match error {
-            Failure::Write(error) => warn!(target: LOG_TARGET, %error, "cannot write a checkpoint; retrying"),
+            Failure::Write(error) => warn!(%error, "cannot write a checkpoint; retrying"),
             Failure::Delete(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot delete old segments or checkpoints; retrying")
+                warn!(%error, "cannot delete old segments or checkpoints; retrying")
             }
         }
     }
@@ -225,8 +222,7 @@ impl Checkpointing {
         self.dir.space.underestimate.store(info.bytes.saturating_sub(estimate), Relaxed);
         self.newest.store(info.from.lsn.get(), Relaxed);
         self.newest_bytes = Some(info.bytes);
-        info!(target: LOG_TARGET,
-            from = %info.from.lsn, whole = %info.whole, bytes = info.bytes, shards = info.shards,
+        info!(from = %info.from.lsn, whole = %info.whole, bytes = info.bytes, shards = info.shards,
             took = ?rounded(began.elapsed()), ?reason,
             "checkpoint written"
         );

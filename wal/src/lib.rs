@@ -77,8 +77,6 @@ mod checkpointer;
 mod scrub;
 mod pace;
 
-mod compat;
-
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]
 pub mod internal {
@@ -93,8 +91,6 @@ pub mod internal {
 
 pub use append::Appender;
 pub use bounded::RecoveredState;
-#[allow(deprecated)]
-pub use compat::{Damage, Duty, RecordInfoV2, RecordV2, ReignOptions, Standing, check, check_v2};
 pub use copy::LogCopy;
 pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;

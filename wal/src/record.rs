@@ -51,7 +51,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
-pub(crate) use any::{AnyKind, COMMIT_KIND, without_receipt};
+pub(crate) use any::{AnyKind, without_receipt};
 pub use any::{AnyRecord, AnyRecordInfo};
 
 /// All positions and lengths in the log are multiples of this.

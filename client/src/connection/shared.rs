@@ -15,9 +15,6 @@ use tracing::debug;
 
 use crate::socket::{Frames, Writer};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_client::connection";
-
 /// The limit on unsent bytes. Only abandoned requests can take them past the limit on bytes in flight.
 const OUTBOX_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 
@@ -196,7 +193,7 @@ impl Shared {
     fn mark_lost(&self, why: String) {
         let mut calls = self.calls.lock();
         if calls.lost.is_none() {
-            debug!(target: LOG_TARGET, address = self.address, why, "connection lost");
+            debug!(address = self.address, why, "connection lost");
             calls.lost = Some(why);
         }
         calls.waiting.clear();

@@ -18,7 +18,6 @@
 mod archiver;
 mod branches;
 mod commit_mode;
-mod compat;
 mod contents;
 mod coverage;
 mod error;
@@ -50,8 +49,6 @@ use object_store::ObjectStore;
 use object_store::path::Path;
 
 pub use crate::archiver::Archiver;
-#[allow(deprecated)]
-pub use crate::compat::Keeper;
 pub use crate::contents::Checkpoint;
 use crate::contents::{Contents, Object};
 pub use crate::error::ArchiveError;

@@ -17,14 +17,9 @@ mod link;
 mod standby;
 mod choose;
 mod embedded;
-mod compat;
 
 pub use checkpoint::{Partial, describe_rw, discard, fetch_checkpoint};
 pub use choose::{Attached, Choice, PreferredTransport};
-#[allow(deprecated)]
-pub use compat::{
-    Better, attach, attach_with_formats, attach_with_tos, look, open_link, probe, probe_with_tos,
-};
 pub use embedded::request_copy;
 pub use error::AttachError;
 pub use handshake::{dial, layout};

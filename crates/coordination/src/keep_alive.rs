@@ -17,9 +17,6 @@ use crate::record::{Keys, from_kv};
 use crate::scope::Snapshot;
 use crate::{Boottime, Coordinator, Error, Holder};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_coordination::keeper";
-
 /// A command from the [`Leadership`](crate::Leadership), with the channel for its result.
 pub(crate) enum Command {
     SetEpoch(Epoch, oneshot::Sender<Result<(), Error>>),
@@ -99,10 +96,10 @@ impl KeepAlive {
         self.ended = None;
         match end {
             End::Expired => {
-                warn!(target: LOG_TARGET, "etcd leader lease expired")
+                warn!("etcd leader lease expired")
             }
             End::Taken(Holder { name, address, epoch, .. }) => {
-                warn!(target: LOG_TARGET, name, address, %epoch, "etcd leader lease taken by another node");
+                warn!(name, address, %epoch, "etcd leader lease taken by another node");
                 // The new holder waits until this lease is revoked or expires. `validity` has ended, so it may proceed.
                 let lease = self.claim.lease;
                 let revoke = move |client: Client| async move { client.lease_client().revoke(lease).await };
@@ -112,7 +109,7 @@ impl KeepAlive {
             }
             End::Resigned(reply) => {
                 let deleted = self.delete().await;
-                info!(target: LOG_TARGET, at_once = deleted.is_ok(), "etcd leader lease released");
+                info!(at_once = deleted.is_ok(), "etcd leader lease released");
                 let _ = reply.send(deleted);
             }
             End::Dropped => {}
@@ -164,7 +161,7 @@ impl KeepAlive {
                     Ok(Outcome::Expiring) | Err(Error::Unavailable { .. }) => {
                         next = next.min(Instant::now() + backoff.delay());
                     }
-                    Err(error) => warn!(target: LOG_TARGET, %error, "cannot renew the etcd leader lease"),
+                    Err(error) => warn!(%error, "cannot renew the etcd leader lease"),
                 },
             }
         }
@@ -193,7 +190,7 @@ impl KeepAlive {
                 if !self.claim.unfenced.is_empty() {
                     self.claim.unfenced = vec![LOST_LEASE];
                 }
-                warn!(target: LOG_TARGET, "etcd lost the leader key; restoring it");
+                warn!("etcd lost the leader key; restoring it");
                 // Whatever the result, the pending renewals are now out of date.
                 let created = self.coordinator.create(&self.claim, &snapshot).await;
                 Ok(Outcome::Restored { at_once: created.is_ok() })

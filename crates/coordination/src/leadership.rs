@@ -16,9 +16,6 @@ use crate::{Boottime, Coordinator, Error, Holder, Holding, NotAcquired, Previous
 use headwater_protocol::Epoch;
 use headwater_protocol::status::ElectionFloor;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_coordination::reign";
-
 /// The etcd leader lease. If dropped, it is left to expire: no other node acquires it before the TTL has
 /// passed.
 ///
@@ -87,7 +84,7 @@ impl Coordinator {
             // If the keys have changed since the snapshot, `create` returns false, and the loop reads them again.
             if self.create(&claim, &snapshot).await? {
                 let (Holder { name, address, .. }, key) = (&candidate, &claim.keys.rw);
-                info!(target: LOG_TARGET, name, address, key, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
+                info!(name, address, key, previous_epoch = %previous.epoch(), "etcd leader lease acquired");
                 let acquired = self.start_keep_alive(claim, previous, predecessor, sent);
                 return Ok((acquired, Fencing { preempted: preempted_leases, own: lease }));
             }

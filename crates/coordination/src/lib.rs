@@ -52,7 +52,6 @@
 mod access;
 mod census;
 mod clock;
-mod compat;
 mod endpoint;
 mod error;
 mod etcd;
@@ -80,9 +79,6 @@ pub use scope::{Affiliation, Membership};
 use access::Access;
 use etcd::Etcd;
 use parking_lot::Mutex;
-
-#[allow(deprecated)]
-pub use crate::compat::Reign;
 
 /// Shared between this workspace's crates, without any promise of stability.
 #[doc(hidden)]

@@ -18,8 +18,6 @@ use headwater_protocol::{Epoch, LastRecord, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
-#[allow(deprecated)]
-pub use crate::compat::{may_evict, promoted_may_evict};
 use crate::internal::PromotionAttempt;
 use crate::leaving::can_promise;
 use crate::promotion::{Mode, Promise, Refusal, Request, Survey};

@@ -24,7 +24,6 @@
 mod absence;
 mod addresses;
 pub mod commit_mode;
-mod compat;
 mod drill;
 pub mod election;
 pub mod floor;

@@ -25,8 +25,6 @@ use headwater_protocol::status::ElectionFloor;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 
 use crate::NodeView;
-#[allow(deprecated)]
-pub use crate::compat::Attempt;
 pub use refusal::Refusal;
 pub use survey::{Contention, Survey};
 

@@ -25,8 +25,6 @@ pub use self::node::{Node, rdma_addresses};
 pub(crate) use self::programs::TEST_APPLICATION;
 pub use self::programs::{find_program, program};
 pub use self::skip::report_skipped;
-#[allow(deprecated)]
-pub use crate::compat::assert_behind;
 use crate::history::{Client, History};
 pub use crate::ports::free_port;
 use crate::proxy::Proxy;

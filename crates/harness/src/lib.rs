@@ -49,8 +49,6 @@ mod ports;
 #[cfg(feature = "cluster")]
 mod wait;
 #[cfg(feature = "cluster")]
-mod compat;
-#[cfg(feature = "cluster")]
 mod faults;
 
 /// Shared between this workspace's crates, without any promise of stability.

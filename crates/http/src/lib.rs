@@ -19,7 +19,6 @@
 
 mod api;
 mod auth;
-mod compat;
 mod connection;
 mod health;
 mod metrics;
@@ -45,8 +44,6 @@ use tokio::net::TcpListener;
 use crate::api::Api;
 pub use crate::api::ApiOptions;
 use crate::auth::{Authenticator, CLOSE};
-#[allow(deprecated)]
-pub use crate::compat::serve;
 use crate::connection::Connections;
 use crate::node::Node;
 use crate::status_poller::StatusPoller;

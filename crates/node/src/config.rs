@@ -11,8 +11,6 @@ use headwater_settings::{SettingError, de};
 use serde_json::Value;
 use thiserror::Error;
 
-#[allow(deprecated)]
-pub use crate::compat::config::{Group, load, load_grouped, load_with_sources};
 pub use common::{Anonymous, Common, Fsync, Switch};
 pub use load::set_version;
 pub(crate) use log_filter::LogFilter;

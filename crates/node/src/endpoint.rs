@@ -25,9 +25,6 @@ use crate::pace::Sliced;
 use crate::server::{ACCEPT_PAUSE, Server, ServerError};
 use crate::{ConnectionPermit, ConnectionPermits, Stop};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_node::door";
-
 /// The default offsets from the native port.
 const PG_PORT_OFFSET: u16 = 100;
 const HTTP_PORT_OFFSET: u16 = 200;
@@ -185,12 +182,12 @@ async fn next_connection(
         match accepted {
             Ok((stream, peer)) => {
                 if let Err(error) = enable_keepalive(&stream) {
-                    debug!(target: LOG_TARGET, %peer, %error, "cannot enable TCP keepalive");
+                    debug!(%peer, %error, "cannot enable TCP keepalive");
                 }
                 return Some((stream, peer));
             }
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot accept a connection; check the open file limit");
+                warn!(%error, "cannot accept a connection; check the open file limit");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -200,7 +197,7 @@ async fn next_connection(
 async fn drain(listener: TcpListener, mut sessions: JoinSet<()>) {
     drop(listener);
     if !sessions.is_empty() {
-        info!(target: LOG_TARGET, sessions = sessions.len(), "waiting for sessions to finish");
+        info!(sessions = sessions.len(), "waiting for sessions to finish");
     }
     while sessions.join_next().await.is_some() {}
 }

@@ -16,7 +16,6 @@ pub use crate::host::service_manager::{has_service_manager, notify_service_manag
 /// What a crate needs to declare settings and to load them.
 pub mod settings {
     pub use crate::__declare_settings as declare_settings;
-    pub use crate::compat::config::released_settings;
     pub use crate::config::declare::{Declaration, Section, Settings};
     pub use crate::config::host::{BUSY_POLL_MAX, HostSettings};
     pub use crate::config::load::load_declared;

@@ -43,7 +43,6 @@ pub mod memory;
 pub mod reserved;
 mod fault;
 mod pace;
-mod compat;
 
 pub use counters::{Counters, Timer};
 pub use endpoint::{Admission, Endpoint, Endpoints, Refusal, accept, accept_or_refuse};
@@ -61,7 +60,7 @@ pub use request::feed::{FeedSource, stream_feed};
 pub use request::gate::{Admitted, Gate};
 pub use request::handled::{Handled, Origin};
 pub use request::head_run::HeadRun;
-pub use request::lookup::{Found, Lookup, LookupQuery};
+pub use request::lookup::{Found, Lookup};
 pub use request::operation::{Identified, Operation, Read, Write};
 pub use request::prefix::Prefix;
 pub use request::prefix_watch::stream_changes;
@@ -72,12 +71,4 @@ pub use request::uncommitted::{Acknowledger, Uncommitted};
 pub use request::view::{SyncBarrier, ViewRequest};
 pub use request::watch::stream_entries;
 pub use server::{ACCEPT_PAUSE, Listener, Server, ServerError};
-pub use stop::Stop;
-pub use stop::terminated;
-
-pub use compat::planned::PlannedScan;
-#[allow(deprecated)]
-pub use compat::{
-    Answer, AnswerV2, Call, Door, Doors, Next, Place, Places, Query, SnapshotQuery, offload, unsupported,
-    watch, watch_prefix,
-};
+pub use stop::{Stop, terminated};

@@ -63,14 +63,6 @@ pub(crate) async fn check_catalog(json: &[u8], plan: &Plan) -> Result<(), Error>
     result.map_err(|why| rejected(format_args!("the head of {CATALOG} must be a valid catalog ({why})")))
 }
 
-/// Checks that an [affected](is_affected) write leaves valid markers, and a catalog that a node with this memory plan
-/// can use.
-#[deprecated(note = "the node uses `Gate::admit`")]
-pub async fn check(write: &Write, plan: &Plan) -> Result<(), Error> {
-    let Some(json) = new_catalog(write)? else { return Ok(()) };
-    check_catalog(json, plan).await
-}
-
 /// Checks everything but the catalog's contents. Returns the catalog's head after the write, if that changes.
 pub(crate) fn new_catalog(write: &Write) -> Result<Option<&Bytes>, Error> {
     let operations = match write {

@@ -106,8 +106,5 @@ mod cancel;
 mod startup;
 mod connection;
 mod door;
-mod compat;
 
-#[allow(deprecated)]
-pub use compat::serve;
 pub use door::{Options, listen};

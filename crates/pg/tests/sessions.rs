@@ -5,17 +5,19 @@
 
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_node::config::Common;
-use headwater_node::{Counters, Handled, Host, Lookup, Operation as Request, Origin, Reply, Service, Write};
+use headwater_node::{
+    Counters, Found, Handled, Host, Lookup, Operation as Request, Origin, ReadSource, Reply, Service, Write,
+};
 use headwater_protocol::commit::{Operation, Outcome};
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Error, Lsn, Seqno, Served, ShardName};
 use headwater_security::Wire;
-use headwater_shard_log::Query as _;
-use headwater_shard_log::{Change, ShardLog};
+use headwater_shard_log::{AsyncLog, Change, LogView, ShardLog};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -26,22 +28,13 @@ const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 struct Node {
     log: Arc<ShardLog>,
+    async_log: AsyncLog,
     /// An RO has no RW here: it knows nothing that must be the newest.
     role: Role,
     counters: Arc<Counters>,
 }
 
 impl Node {
-    fn read(&self, lookup: &Lookup, consistency: Consistency) -> Handled {
-        Handled::Now(match (self.role, consistency) {
-            (Role::Ro, Consistency::Strong) => {
-                Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() }.into()
-            }
-            (Role::Ro, _) => lookup.execute(&self.log, Lsn::ZERO, Served::Local).0,
-            (Role::Rw, _) => lookup.execute(&self.log, Lsn::ZERO, Served::Rw).0,
-        })
-    }
-
     /// Each test has one client, so a commit's conditions always hold.
     fn commit(&self, operations: Vec<Operation>) -> Reply {
         for operation in operations {
@@ -56,12 +49,36 @@ impl Node {
     }
 }
 
+impl ReadSource for Node {
+    fn log(&self) -> &AsyncLog {
+        &self.async_log
+    }
+
+    fn serve_now(
+        &self,
+        view: LogView<'_, &Lookup>,
+        consistency: Consistency,
+        _: Origin<'_>,
+    ) -> Option<Found> {
+        Some(match (self.role, consistency) {
+            (Role::Ro, Consistency::Strong) => {
+                Error::ReplicaBehind { applied: Lsn::ZERO, why: "it has no RW".into() }.into()
+            }
+            (Role::Ro, _) => view.execute(Lsn::ZERO, Served::Local).0,
+            (Role::Rw, _) => view.execute(Lsn::ZERO, Served::Rw).0,
+        })
+    }
+
+    async fn serve_later(self: Arc<Self>, _: Lookup, _: Consistency, _: Instant, _: Instant) -> Found {
+        unreachable!("no test has a commit that makes a read wait")
+    }
+}
+
 impl Service for Node {
-    #[allow(deprecated)]
     fn handle(self: &Arc<Self>, request: Request, origin: Origin<'_>) -> Handled {
         Handled::Now(match request {
             Request::Read(read, consistency) => {
-                return read.execute(&self.log, origin, |lookup| self.read(&lookup, consistency));
+                return read.serve(self, consistency, origin);
             }
             Request::Write(Write::Commit(commit), _) => self.commit(commit.operations),
             Request::Status => {
@@ -100,7 +117,8 @@ fn start(role: Role, log: ShardLog) -> Config {
             }
             started.send(door.address)
         });
-        let node = Arc::new(Node { log: Arc::new(log), role, counters: Arc::default() });
+        let log = Arc::new(log);
+        let node = Arc::new(Node { async_log: log.clone().into(), log, role, counters: Arc::default() });
         host.serve(server, node, ENTRY_BYTES_MAX, &host.stop).unwrap();
     });
     let address = address.recv().unwrap();

@@ -10,7 +10,6 @@
 //! Versions are negotiated, not translated.
 
 pub mod limits;
-mod compat;
 mod lsn;
 mod epoch;
 mod shard;

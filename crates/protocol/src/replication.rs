@@ -57,9 +57,6 @@ use uuid::Uuid;
 use crate::limits::{CLUSTER_NAME_BYTES_MAX, SEGMENT_BYTES};
 use crate::{CommitMode, Epoch, EpochStart, History, LastRecord, Lsn};
 
-#[allow(deprecated)]
-pub use crate::compat::Stand;
-
 /// The timeout for each step of the handshake. There are two exceptions: an RO waits 1 s for the connection
 /// and the preamble, and the RW waits 60 s after `welcome`, while the RO allocates its ring buffer.
 pub const STEP_MAX: Duration = Duration::from_secs(5);

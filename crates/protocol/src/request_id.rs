@@ -1,7 +1,5 @@
 //! Request ids, by which the RW recognizes the repetition of a write (I1).
 
-#[allow(deprecated)]
-pub use crate::compat::Attempt;
 use crate::{Seqno, ShardName};
 
 /// The maximum length of an id that an application chooses.

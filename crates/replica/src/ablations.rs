@@ -8,8 +8,7 @@ use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_shard_log::internal::LogView;
-use headwater_shard_log::{Query, Scope};
+use headwater_shard_log::{LogView, Query, Scope};
 use tokio::time::timeout_at;
 
 use crate::read::levels::{Blocked, Levels};

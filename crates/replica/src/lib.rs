@@ -34,12 +34,9 @@ mod stream;
 mod switch;
 mod seeds;
 mod backoff;
-mod compat;
 
 pub use apply::{Applier, ApplyError, Held};
 pub use backoff::Backoff;
-#[allow(deprecated)]
-pub use compat::TransportProber;
 pub use partial::may_be_trimmed;
 pub use pipeline::ApplyPipeline;
 pub use positions::Positions;

@@ -16,7 +16,6 @@
 //! - No secret appears in a log, an error or a status.
 
 mod file;
-mod compat;
 mod greeting;
 mod identity;
 mod scram;
@@ -42,8 +41,6 @@ mod users;
 
 #[cfg(feature = "server")]
 pub use access::Access;
-#[allow(deprecated)]
-pub use compat::{GreetingError, greet, greet_blocking};
 #[cfg(feature = "server")]
 pub use expiry::CertificateExpiry;
 pub use file::SecurityError;

@@ -10,7 +10,6 @@ use std::path::Path;
 use aws_lc_rs::digest::{Context, SHA256};
 use headwater_protocol::text::Name;
 use parking_lot::Mutex;
-use pgwire::api::auth::sasl::scram::ScramSecret;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::warn;
@@ -83,12 +82,6 @@ impl Users {
 
     pub(crate) fn reload_errors(&self) -> impl Iterator<Item = SecurityError> {
         self.node.reload_error().into_iter().chain(self.listed.as_ref().and_then(Watched::reload_error))
-    }
-
-    /// A user's verifier and permissions. An unknown user has a decoy verifier, and should be challenged like any other.
-    pub(crate) fn credentials(&self, name: &str) -> (ScramSecret, Option<Principal>) {
-        let (user, principal) = self.look_up(name);
-        (user.password.secret(), principal)
     }
 
     /// A user's current permissions, if it exists.

@@ -7,9 +7,6 @@ use tracing::info;
 
 use crate::config::Config;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_server::doors";
-
 /// The listeners' tasks.
 pub(crate) struct Listeners(JoinSet<()>);
 
@@ -18,13 +15,13 @@ impl Listeners {
     pub(crate) fn start(endpoints: Endpoints, host: &Host, config: &Config) -> Listeners {
         let mut tasks = JoinSet::new();
         if let Some(pg) = endpoints.pg {
-            info!(target: LOG_TARGET, address = pg.address, "listening for PostgreSQL clients");
+            info!(address = pg.address, "listening for PostgreSQL clients");
             let mut options = headwater_pg::Options::new(config.rw.entry_bytes_max());
             options.forwards_writes = config.pg_forward_writes == Switch::On;
             tasks.spawn_on(headwater_pg::listen(pg.listener, host, options), host.runtime.handle());
         }
         if let Some(http) = endpoints.http {
-            info!(target: LOG_TARGET, address = http.address, "listening for HTTP clients");
+            info!(address = http.address, "listening for HTTP clients");
             tasks.spawn_on(
                 headwater_http::listen(http.listener, host, config.http_api()),
                 host.listener().handle(),

@@ -6,7 +6,6 @@ use headwater_protocol::{Lsn, ShardName};
 pub use crate::change_index::Wanted;
 pub use crate::log::index::{Blocks, changed_names, schedule, take_due};
 use crate::retention::{Aged, Limits, Plan};
-pub use crate::view::LogView;
 use crate::{AsyncLog, ShardLog};
 
 /// Makes `limits` ignore the entries' times: exactly those up to the LSN `end` exceed the age limit (T5). Entries

@@ -20,9 +20,6 @@ use tracing::{debug, warn};
 
 use crate::connection::{Connection, Offer};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_layer_copy::fetch";
-
 const PART_BYTES: u64 = 1 << 20;
 /// How often a download checks whether it is cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(20);
@@ -142,7 +139,7 @@ impl<'a> Fetcher<'a> {
         while !staging.gaps(range.clone())?.is_empty() {
             match self.job.shared_layers(range.start, listing_max) {
                 Err(error @ FetchError::Unavailable(_)) => {
-                    warn!(target: LOG_TARGET, %error, "cannot use the archive as shared storage; copying history files");
+                    warn!(%error, "cannot use the archive as shared storage; copying history files");
                     // The archive may just be large.
                     listing_max = (listing_max * 3).min(LISTING_MAX * 30);
                 }
@@ -201,13 +198,13 @@ impl<'a> Fetcher<'a> {
                     lost_to = lost_to.or((self.rw.as_deref() == Some(source)).then_some(to));
                 }
                 Ok(Offer::Layer(file)) => {
-                    debug!(target: LOG_TARGET, %file, source, "history file fetched");
+                    debug!(%file, source, "history file fetched");
                     return Ok(Offer::Layer(file));
                 }
             }
         }
         let Some(to) = lost_to else { return Err(FetchError::Unavailable(message)) };
-        warn!(target: LOG_TARGET, %to, why = message, "continuing without history that the RW has lost");
+        warn!(%to, why = message, "continuing without history that the RW has lost");
         Ok(Offer::Lost(to))
     }
 }
@@ -307,7 +304,7 @@ impl Job<'_> {
             match self.wait(archive.fetch_layer(&layer, staging.dir()))? {
                 Ok(_) => return Ok(layer.name),
                 Err(error) if error.is_corrupt_layer() => {
-                    warn!(target: LOG_TARGET, %error, "corrupt history file in the archive")
+                    warn!(%error, "corrupt history file in the archive")
                 }
                 Err(error) => *state = archive_down(error),
             }
@@ -336,6 +333,6 @@ impl Job<'_> {
 }
 
 fn archive_down(error: impl Display) -> State {
-    warn!(target: LOG_TARGET, %error, "cannot fetch history files from the archive");
+    warn!(%error, "cannot fetch history files from the archive");
     State::Down(error.to_string())
 }

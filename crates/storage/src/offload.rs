@@ -23,9 +23,6 @@ use self::client::Client;
 use self::pass::Passes;
 use crate::upkeep::Log;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_layer_copy::offload";
-
 /// Fewer failed passes in a row are not reported. After a failover, for example, the archive's epoch differs briefly.
 const FAILURES_MIN: u32 = 3;
 
@@ -122,12 +119,12 @@ impl Job for Offloading {
     fn show(&self, error: Option<&String>) {
         let previous = std::mem::replace(&mut *self.passes.store.offloading.error.lock(), error.cloned());
         if previous.is_some() && error.is_none() {
-            info!(target: LOG_TARGET, "shared storage has recovered");
+            info!("shared storage has recovered");
         }
     }
 
     fn log(&self, error: &String) {
-        warn!(target: LOG_TARGET, error, "cannot use the archive as shared storage; retrying");
+        warn!(error, "cannot use the archive as shared storage; retrying");
     }
 }
 

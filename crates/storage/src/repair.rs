@@ -16,9 +16,6 @@ use crate::fetch::unavailable;
 use crate::upkeep::Log;
 use crate::{Access, FetchError, Fetcher, LogPrefix, Source};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_layer_copy::repair";
-
 /// The pause between two checks, which need no I/O.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses after attempts that repair nothing.
@@ -63,7 +60,7 @@ impl Job for Repairing {
     fn show(&self, _: Option<&FetchError>) {}
 
     fn log(&self, error: &FetchError) {
-        warn!(target: LOG_TARGET, %error, "cannot repair a history file; retrying");
+        warn!(%error, "cannot repair a history file; retrying");
     }
 }
 
@@ -180,7 +177,7 @@ impl Repairing {
             return Err(unavailable(format!("the replacement needs this node's log to reach LSN {horizon}")));
         }
         self.store.repair(&layer, &fetched, &|| self.stop.is_stopped())?;
-        info!(target: LOG_TARGET, %from, %to, "history file repaired");
+        info!(%from, %to, "history file repaired");
         self.staging.retain(|name| name.to <= from || to < name.to)?;
         Ok(to)
     }

@@ -15,9 +15,6 @@ use tracing::{debug, warn};
 
 use crate::LogPrefix;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_layer_copy::send";
-
 const THREADS_MAX: usize = 8;
 const STACK_BYTES: usize = 512 << 10;
 const MESSAGE_BYTES_MAX: u64 = 4096;
@@ -74,12 +71,12 @@ impl Sender {
                 let timeouts =
                     socket.set_read_timeout(Some(STEP_MAX)).and(socket.set_write_timeout(Some(STALL_MAX)));
                 if let Err(error) = timeouts.and_then(|()| run(&sender, &mut wire)) {
-                    debug!(target: LOG_TARGET, %error, "history file transfer ended");
+                    debug!(%error, "history file transfer ended");
                 }
                 drop(permit);
             });
         if let Err(error) = spawned {
-            warn!(target: LOG_TARGET, %error, "cannot start a thread to send history files");
+            warn!(%error, "cannot start a thread to send history files");
         }
     }
 

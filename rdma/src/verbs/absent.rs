@@ -15,8 +15,6 @@ pub use timeouts::Timeouts;
 use headwater_security::Wire;
 
 use crate::Link;
-#[allow(deprecated)]
-pub use crate::compat::{link, route};
 use crate::error::LinkError;
 use crate::export::Export;
 

@@ -14,9 +14,6 @@ use tracing::{info, warn};
 
 use crate::state::State;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::orders";
-
 /// How long a promotion waits for a full disk to take the rest of the log.
 const FULL_DISK_TIMEOUT: Duration = Duration::from_millis(2500);
 /// A promotion is refused this long before its deadline. Only a refusal, not a timeout, lets a switchover roll back
@@ -42,7 +39,7 @@ impl State {
                 self.accept_promotion(pledge, handed_out, Duration::from_millis(order.waited_ms.unwrap_or(0)))
             }
             Order::Follow { rw } => {
-                info!(target: LOG_TARGET, %rw, "redirected to an RW");
+                info!(%rw, "redirected to an RW");
                 self.link_info.lock().rw_address.clone_from(&rw);
                 self.control.redirect(rw);
                 self.wake_follower();
@@ -74,7 +71,7 @@ impl State {
             if state.dir.as_ref().is_some_and(|dir| dir.pledge().is_ok_and(|stored| stored != holds))
                 && let Err(error) = state.persist_promise(holds)
             {
-                warn!(target: LOG_TARGET, %error, "cannot persist the release of a promise; a restart restores the promise");
+                warn!(%error, "cannot persist the release of a promise; a restart restores the promise");
             }
             result
         };
@@ -90,7 +87,7 @@ impl State {
             state.control.finish_promise(written.is_ok());
             written?;
             if is_new {
-                info!(target: LOG_TARGET, epoch = %attempt.epoch, "epoch promised; rejecting earlier RWs");
+                info!(epoch = %attempt.epoch, "epoch promised; rejecting earlier RWs");
             }
             state.close_superseded_link();
             state.wake_follower();
@@ -106,7 +103,7 @@ impl State {
     /// Withdraws the promise to an aborted attempt. The previous promise holds again.
     async fn release(self: Arc<State>, attempt: Pledge) -> Result<Obeyed, Error> {
         self.control.release(attempt).map_err(refused)?;
-        info!(target: LOG_TARGET, epoch = %attempt.epoch, holds = %self.control.promise().epoch, "promise released");
+        info!(epoch = %attempt.epoch, holds = %self.control.promise().epoch, "promise released");
         self.wake_follower();
         // Rewrite the file even if nothing changed in memory: an earlier, failed write may have reached the disk.
         self.change_promises(|state| state.persist_promise(state.control.promise())).await?;
@@ -187,7 +184,7 @@ impl State {
         self.control.accept_promotion(attempt, handed_out).map_err(refused)?;
         let wait = history.current().map_or(Duration::ZERO, EpochStart::outlives_rw).saturating_sub(waited);
         let role = self.role_stop.clone();
-        info!(target: LOG_TARGET, epoch = %attempt.epoch, from = %received.lsn, ?wait, "promotion accepted");
+        info!(epoch = %attempt.epoch, from = %received.lsn, ?wait, "promotion accepted");
         tokio::spawn(async move {
             sleep(wait).await;
             role.stop();

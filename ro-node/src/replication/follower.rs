@@ -38,9 +38,6 @@ use crate::replication::rebuild::{ArchiveSource, RebuildError, Rebuilder};
 use crate::replication::storage::report_failed_fetch;
 use crate::state::State;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::follow";
-
 /// How long a node that has left its RW for a promotion waits for the outcome, before it looks for an RW itself.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -25,9 +25,6 @@ use crate::replication::quota::checkpoint_memory;
 use crate::replication::storage::{identity_of, report_full_disk, reuse_quarantined};
 use crate::state::State;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::rebuild";
-
 /// The timeout for listing the archive, after which the checkpoint is fetched from the RW.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a checkpoint is installed again on a full disk.
@@ -100,7 +97,7 @@ impl ArchiveSource {
             let stopped = || stop.is_stopped();
             let mut partial = Partial::open(dir, newest.from, &stopped)?;
             info!(
-                target: LOG_TARGET, from = %newest.from, at = partial.downloaded_bytes(), bytes = newest.bytes,
+                from = %newest.from, at = partial.downloaded_bytes(), bytes = newest.bytes,
                 "fetching a checkpoint from the archive"
             );
             self.archive.copy_checkpoint(&newest, partial.downloaded_bytes(), &mut partial).await?;
@@ -155,7 +152,7 @@ impl Rebuilder<'_> {
         match begun {
             Err(RebuildError::State(error)) => Err(error),
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot fetch a checkpoint from the archive; using the RW");
+                warn!(%error, "cannot fetch a checkpoint from the archive; using the RW");
                 Ok(())
             }
             Ok(()) => Ok(()),
@@ -182,7 +179,7 @@ impl Rebuilder<'_> {
             let archived = match self.archive.filter(|_| try_archive) {
                 Some(archive) => archive.fetch(dir, &rw, held.applied.lsn, stop).unwrap_or_else(|error| {
                     warn!(
-                        target: LOG_TARGET, %error,
+                        %error,
                         "cannot fetch a checkpoint from the archive; using the RW"
                     );
                     None
@@ -330,7 +327,7 @@ impl Rebuilder<'_> {
         }
         if !fits_beside_state {
             self.adopt(&store, file, &about)?;
-            info!(target: LOG_TARGET, from = %about.from.lsn, "dropping the state to load a checkpoint");
+            info!(from = %about.from.lsn, "dropping the state to load a checkpoint");
             return Err(RebuildError::Reload);
         }
         // Raises the consistency point before the first shard is replaced, so that reads know that the shards are at
@@ -343,7 +340,7 @@ impl Rebuilder<'_> {
             checkpoint::load_available(&file, &self.state.log).map_err(RebuildError::State)?;
         *self.state.identity.lock() = Some(identity_of(rw));
         info!(
-            target: LOG_TARGET, from = %info.from.lsn, whole = %info.whole, shards = info.shards,
+            from = %info.from.lsn, whole = %info.whole, shards = info.shards,
             "rebuilt from a checkpoint"
         );
         *held = Held { applied: about.from, pending: Default::default() };

@@ -10,9 +10,6 @@ use tracing::warn;
 
 use crate::state::State;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::follow";
-
 /// The identity of the log that the RW offers in its handshake.
 pub(crate) fn identity_of(welcome: &Welcome) -> LogIdentity {
     LogIdentity {
@@ -29,20 +26,20 @@ pub(crate) fn reuse_quarantined(state: &State, rw: &Welcome, is_cancelled: &dyn 
     let (Some(dir), Some(store)) = (&state.dir, state.storage.layers()) else { return };
     let lineage = Lineage::new(rw.cluster_id, rw.history.clone());
     if let Err(error) = dir.reuse_quarantined(&lineage, store.end(), is_cancelled) {
-        warn!(target: LOG_TARGET, %error, "cannot reuse the quarantined history files; fetching them");
+        warn!(%error, "cannot reuse the quarantined history files; fetching them");
     }
 }
 
 /// Reports a lack of disk space or file descriptors. Reads continue.
 pub(crate) fn report_full_disk(state: &State, error: &FileError) {
-    warn!(target: LOG_TARGET, %error, "disk full; cannot attach to the RW");
+    warn!(%error, "disk full; cannot attach to the RW");
     set_full(state, true);
     state.link_info.lock().why = error.to_string();
 }
 
 /// Reports why a checkpoint could not be fetched, and whether a full disk caused it.
 pub(crate) fn report_failed_fetch(state: &State, error: &(dyn Error + 'static)) {
-    warn!(target: LOG_TARGET, %error, "cannot fetch a checkpoint; retrying");
+    warn!(%error, "cannot fetch a checkpoint; retrying");
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
     set_full(state, kinds.any(|kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded)));

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headwater_node::{Found, HeadRun, LookupQuery, Origin, ReadSource};
+use headwater_node::{Found, HeadRun, Lookup, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_replica::Arrival;
-use headwater_shard_log::internal::LogView;
-use headwater_shard_log::{AsyncLog, Query, Scope};
+use headwater_shard_log::{AsyncLog, LogView, Query, Scope};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 
@@ -33,7 +32,7 @@ impl ReadSource for Ro {
     #[inline]
     fn serve_now(
         &self,
-        view: LogView<'_, &LookupQuery>,
+        view: LogView<'_, &Lookup>,
         consistency: Consistency,
         origin: Origin<'_>,
     ) -> Option<Found> {
@@ -48,7 +47,7 @@ impl ReadSource for Ro {
 
     async fn serve_later(
         self: Arc<Self>,
-        query: LookupQuery,
+        query: Lookup,
         consistency: Consistency,
         arrival: Instant,
         deadline: Instant,
@@ -156,7 +155,7 @@ mod tests {
         let lookups = [Lookup::Head(shard.clone()), Lookup::NamesBarrier, Lookup::Barrier(None)];
         let assert_awaited = |expected: [Option<Lsn>; 3]| {
             for level in [Consistency::Eventual, Consistency::AtLeast(Lsn::ZERO)] {
-                let awaited = |lookup| match need(&state, &LookupQuery::from(lookup), level, Instant::now()) {
+                let awaited = |lookup| match need(&state, &lookup, level, Instant::now()) {
                     Need::Nothing => None,
                     Need::Applied(lsn) => Some(lsn),
                     Need::Timestamps(_) => panic!("a weak read fetches timestamps"),

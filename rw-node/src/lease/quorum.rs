@@ -36,9 +36,6 @@ use tracing::{info, warn};
 use crate::replication::replicas::Replicas;
 use crate::write::condition::{position_word, ros};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::right";
-
 /// The lease under which the RW serves strong reads.
 pub(crate) struct QuorumLease {
     default: CommitMode,
@@ -98,11 +95,11 @@ impl QuorumLease {
         if age.is_zero() && is_lost != self.is_lost.swap(is_lost, Ordering::Relaxed) {
             if is_lost {
                 warn!(
-                    target: LOG_TARGET, %needed,
+                    %needed,
                     "quorum lease expired; rejecting strong reads"
                 );
             } else {
-                info!(target: LOG_TARGET, "quorum lease renewed");
+                info!("quorum lease renewed");
             }
         }
         is_lost.then(|| {

@@ -27,9 +27,6 @@ use uuid::Uuid;
 use crate::membership::format_gate::FormatGate;
 use crate::replication::replicas::Replicas;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::members";
-
 /// Further ROs can attach, but do not become members.
 const MEMBERS_MAX: usize = 64;
 
@@ -225,7 +222,7 @@ impl Members {
         });
         counted.unwrap_or_else(|error| {
             warn!(
-                target: LOG_TARGET, %error,
+                %error,
                 "cannot persist the member list; the new RO does not count yet"
             );
             false

@@ -21,9 +21,6 @@ use uuid::Uuid;
 
 use crate::service::Rw;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::herald";
-
 /// The interval between probes of detached members, and between retries of sending the list.
 const INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +54,7 @@ async fn distribute_member_list(rw: &Arc<Rw>) {
         join_all(outdated.iter().map(async |member| match send(member).await {
             Ok(_) => acknowledge(rw.clone(), member.node, revision).await,
             Err(error) => debug!(
-                target: LOG_TARGET, member = member.name, %error,
+                member = member.name, %error,
                 "cannot send the member list"
             ),
         }))
@@ -75,7 +72,7 @@ async fn acknowledge(rw: Arc<Rw>, node: Uuid, revision: u64) {
     };
     // It may write to the disk.
     if let Err(error) = tokio::task::spawn_blocking(note).await {
-        warn!(target: LOG_TARGET, %error, "cannot record a member list acknowledgement; retrying");
+        warn!(%error, "cannot record a member list acknowledgement; retrying");
     }
 }
 
@@ -94,7 +91,7 @@ async fn record_absences(rw: &Arc<Rw>) {
             Ok(true) => rw.committer.advance_if_awaited(),
             Ok(false) => {}
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot record which members are absent; retrying")
+                warn!(%error, "cannot record which members are absent; retrying")
             }
         };
         // It may write to the disk. It fails only if the process is ending.
@@ -114,12 +111,12 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
         let addresses = addresses_to_ask(detached, &rw.configured_addresses);
         let visits = Vec::from_iter(addresses.iter().map(|address| reconcile_member(rw, address)));
         for error in join_all(visits).await.into_iter().filter_map(Result::err) {
-            debug!(target: LOG_TARGET, %error, "cannot reconcile a detached member");
+            debug!(%error, "cannot reconcile a detached member");
         }
         for member in rw.attacher.members.replaced() {
             if let Err(error) = rw.remove_member(&member, Instant::now() + REQUEST_TIMEOUT).await {
                 debug!(
-                    target: LOG_TARGET, member = member.name, %error,
+                    member = member.name, %error,
                     "cannot remove a replaced member yet"
                 );
             }
@@ -145,19 +142,22 @@ async fn reconcile_member(rw: &Rw, address: &str) -> Result<(), ClientError> {
     let pledge = Pledge { epoch: own.epoch, by: Uuid::new_v4() };
     match reconcile(&own, &peer, rw.attacher.refused_history.load(Ordering::Relaxed)) {
         Reconcile::Superseded(epoch) => {
-            warn!(target: LOG_TARGET, member = peer.name, theirs = %epoch, ours = %own.epoch, "superseded; stepping down");
+            warn!(member = peer.name, theirs = %epoch, ours = %own.epoch, "superseded; stepping down");
             rw.superseded(epoch).await;
         }
         Reconcile::RolledBack => {
-            error!(target: LOG_TARGET, reported_by = peer.name, "data directory was rolled back; stepping down. Run `headwater promote`");
+            error!(
+                reported_by = peer.name,
+                "data directory was rolled back; stepping down. Run `headwater promote`"
+            );
             rw.retire_id().await;
         }
         Reconcile::LostTie => {
-            warn!(target: LOG_TARGET, member = peer.name, "another RW has this epoch; stepping down");
+            warn!(member = peer.name, "another RW has this epoch; stepping down");
             rw.retire_id().await;
         }
         Reconcile::Fence => {
-            info!(target: LOG_TARGET, member = peer.name, epoch = %peer.epoch, "fencing a stale RW");
+            info!(member = peer.name, epoch = %peer.epoch, "fencing a stale RW");
             // The newer member list proves to the peer that it is superseded. Version 0.1.0 needs `StandDown` instead.
             let order =
                 if peer.log.is_some() { Order::Members(own.members) } else { Order::StandDown(pledge) };

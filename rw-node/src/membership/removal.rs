@@ -13,9 +13,6 @@ use tracing::info;
 use crate::service::Rw;
 use crate::write::condition::{position_word, ros};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::forget";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Rw {
@@ -98,7 +95,7 @@ impl Rw {
         match removed.map_err(|error| error.to_string()).and_then(|done| done.map_err(|e| e.to_string())) {
             Ok(true) => {
                 info!(
-                    target: LOG_TARGET, %name, address = member.address, node = %id,
+                    %name, address = member.address, node = %id,
                     "member removed"
                 );
                 Ok(())

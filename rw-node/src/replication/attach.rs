@@ -48,9 +48,6 @@ pub(crate) use standby::StandbyLinks;
 pub(crate) use stream::Stream;
 use stream::next_request;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::attach";
-
 /// The limit on concurrent handshakes. An RO on tcp briefly needs two.
 const HANDSHAKES_MAX: usize = 256;
 /// The longest first message of a user that may not attach an RO.
@@ -139,7 +136,7 @@ impl Handshakes {
     fn permit(&self, is_embedded: bool) -> Option<OwnedSemaphorePermit> {
         let permit = if is_embedded { &self.embedded } else { &self.ros }.clone().try_acquire_owned().ok();
         if permit.is_none() {
-            warn!(target: LOG_TARGET, is_embedded, "too many replication handshakes; rejecting a connection");
+            warn!(is_embedded, "too many replication handshakes; rejecting a connection");
         }
         permit
     }
@@ -156,11 +153,11 @@ impl Attacher {
         let spawned =
             std::thread::Builder::new().name("attach".into()).stack_size(STACK_BYTES).spawn(move || {
                 if let Err(error) = attacher.handshake(stream, restricted, permit) {
-                    warn!(target: LOG_TARGET, %error, "replication handshake failed");
+                    warn!(%error, "replication handshake failed");
                 }
             });
         if let Err(error) = spawned {
-            warn!(target: LOG_TARGET, %error, "cannot start a replication handshake thread");
+            warn!(%error, "cannot start a replication handshake thread");
         }
     }
 
@@ -215,7 +212,6 @@ impl Attacher {
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
         if pledged > ours && self.promised_max.fetch_max(pledged.get(), Ordering::Relaxed) < pledged.get() {
             warn!(
-                target: LOG_TARGET,
                 ro = %hello.name, %pledged, %ours,
                 "an RO has promised a later epoch; if no promotion completes, run `headwater switchover` \
                  or `headwater promote`"
@@ -384,13 +380,13 @@ impl Attacher {
 pub(crate) fn accept_local(listener: std::os::unix::net::UnixListener, attacher: &Arc<Attacher>) {
     for stream in listener.incoming() {
         if attacher.stop.is_stopped() {
-            info!(target: LOG_TARGET, "shared memory listener stopped");
+            info!("shared memory listener stopped");
             return;
         }
         match stream {
             Ok(stream) => attacher.spawn(Stream::Unix(stream), None),
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "cannot accept a shared memory connection");
+                warn!(%error, "cannot accept a shared memory connection");
                 // The process lacks file descriptors or memory, so an immediate retry would spin.
                 std::thread::sleep(ACCEPT_PAUSE);
             }

@@ -9,9 +9,6 @@ use headwater_rdma::verbs::{Inventory, Listener, Request, Unavailable, internal}
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::verbs_door";
-
 /// The setting `rdma`: where to listen.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Rdma {
@@ -145,7 +142,7 @@ impl RdmaListener {
         if let Some(thread) = thread
             && thread.join().is_err()
         {
-            warn!(target: LOG_TARGET, "the RDMA listener panicked");
+            warn!("the RDMA listener panicked");
         }
     }
 }
@@ -157,9 +154,8 @@ pub(crate) fn check_tos(request: &Request, ours: Option<u8>) {
         && requested != rdma_tos
     {
         warn!(
-            target: LOG_TARGET,
-            requested, rdma_tos,
-            "RDMA link uses another type of service; set the same `rdma_tos` on every node"
+            requested,
+            rdma_tos, "RDMA link uses another type of service; set the same `rdma_tos` on every node"
         );
     }
 }
@@ -210,7 +206,7 @@ impl Endpoint {
             Endpoint::Open { .. } | Endpoint::Closed(_) => {
                 let listener = Arc::new(listen(plan).map_err(|error| error.to_string())?);
                 let address = listener.address().map_err(|error| error.to_string())?;
-                info!(target: LOG_TARGET, %address, device = plan.device, "listening for RDMA connections");
+                info!(%address, device = plan.device, "listening for RDMA connections");
                 self.replace(Endpoint::Open { listener, address, planned: plan.bind });
                 address
             }
@@ -228,7 +224,7 @@ impl Endpoint {
             Endpoint::Shut => {}
             Endpoint::Closed(before) if *before == why => {}
             _ => {
-                info!(target: LOG_TARGET, %why, "RDMA unavailable; remote ROs use tcp");
+                info!(%why, "RDMA unavailable; remote ROs use tcp");
                 self.replace(Endpoint::Closed(why));
             }
         }

@@ -18,9 +18,6 @@ use crate::replication::embedded::Embedded;
 use crate::replication::schedule::Schedule;
 use crate::write::condition::ReplicaPositions;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::replicas";
-
 /// One attached RO or embedded replica.
 pub(crate) struct Replica {
     pub(crate) node: Uuid,
@@ -270,7 +267,7 @@ impl Replicas {
         {}
         for replica in attached.iter() {
             tracing::warn!(
-                target: LOG_TARGET, ro = %replica.name,
+                ro = %replica.name,
                 "RO did not catch up within the shutdown grace period; closing its link"
             );
             replica.link.close();

@@ -29,9 +29,6 @@ use crate::replication::replicas::Replica;
 use crate::write::commit::Committer;
 pub(crate) use task::ShipTask;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::ship";
-
 /// The inputs of one shipper.
 pub(crate) struct Shipper {
     pub(crate) replica: Arc<Replica>,

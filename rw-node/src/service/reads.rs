@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headwater_node::{Found, LookupQuery, Origin, ReadSource};
+use headwater_node::{Found, Lookup, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
-use headwater_shard_log::AsyncLog;
-use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{AsyncLog, LogView};
 use tokio::time::timeout_at;
 
 use super::Rw;
@@ -21,7 +20,7 @@ impl ReadSource for Rw {
     #[inline]
     fn serve_now(
         &self,
-        view: LogView<'_, &LookupQuery>,
+        view: LogView<'_, &Lookup>,
         consistency: Consistency,
         _: Origin<'_>,
     ) -> Option<Found> {
@@ -33,7 +32,7 @@ impl ReadSource for Rw {
 
     async fn serve_later(
         self: Arc<Self>,
-        query: LookupQuery,
+        query: Lookup,
         consistency: Consistency,
         _: Instant,
         deadline: Instant,
@@ -61,7 +60,7 @@ impl Rw {
     }
 
     /// E3: the leases are checked after the lookup, so that they cover the state that it has read.
-    fn read(&self, view: LogView<'_, &LookupQuery>, consistency: Consistency) -> Found {
+    fn read(&self, view: LogView<'_, &Lookup>, consistency: Consistency) -> Found {
         let (found, _) = view.execute(self.committer.visible().get(), Served::Rw);
         let checked = match consistency {
             Consistency::Strong => self.check_newest(Duration::ZERO),

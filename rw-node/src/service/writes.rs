@@ -7,8 +7,7 @@ use futures_util::FutureExt;
 use headwater_node::{Handled, Write, pace, slice_is_over, unblock};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::{CommitMode, Error};
-use headwater_shard_log::Whole;
-use headwater_shard_log::internal::LogView;
+use headwater_shard_log::{LogView, Whole};
 
 use super::Rw;
 use crate::write::condition::CommitCondition;

@@ -47,9 +47,6 @@ use crate::write::condition::{Applied, CommitCondition, ReplicaPositions};
 use crate::write::stages::Stages;
 use crate::write::writer::{InFlight, Writer};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::commit";
-
 /// How long a graceful shutdown waits for ROs to acknowledge the pending writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -251,8 +248,7 @@ impl Committer {
                 gate.is_none_or(|gate| record.lsn <= gate) && record.condition.is_met(record.lsn, &positions)
             });
             if let Some(to) = to.filter(|to| *to > self.published()) {
-                debug_span!(target: LOG_TARGET, "stamp", records = batch.len(), %to)
-                    .in_scope(|| self.commit_batch(batch, to));
+                debug_span!("stamp", records = batch.len(), %to).in_scope(|| self.commit_batch(batch, to));
             }
         }
         self.applied.advance(&positions);
@@ -301,7 +297,7 @@ impl Committer {
         for record in batch {
             if let Err(violation) = record.write.apply(&self.log, record.last, &mut visible) {
                 error!(
-                    target: LOG_TARGET, %violation, lsn = %record.lsn,
+                    %violation, lsn = %record.lsn,
                     "cannot apply a committed record; exiting. This is a bug in Headwater"
                 );
                 std::process::exit(EXIT_FAULT);

@@ -18,9 +18,6 @@ use crate::write::commit::Committer;
 use crate::write::condition::{AwaitsApplied, CommitCondition, ros};
 use crate::write::writer::{Basis, Decided, Writer};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_rw_node::answer";
-
 /// How often a repetition checks the ROs' positions. They notify the RW only for records that are not committed.
 const POSITIONS_POLL: Duration = Duration::from_millis(20);
 
@@ -57,7 +54,7 @@ impl Committer {
         };
         let began = Instant::now();
         let Decided { reply, basis, after, .. } =
-            debug_span!(target: LOG_TARGET, "append").in_scope(|| decide(&self.writer, condition));
+            debug_span!("append").in_scope(|| decide(&self.writer, condition));
         if basis == Basis::Repetition {
             return Handled::Later(self.clone().repeat(reply, after, condition.mode, deadline).boxed());
         }

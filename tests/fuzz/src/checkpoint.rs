@@ -22,7 +22,6 @@ pub(crate) fn run(input: &[u8]) {
     let (folder, dir) = data_dir(&files);
     let path = folder.path().join(NAMES[2]);
     let inspected = checkpoint::inspect(&path);
-    #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
     let Ok((log, found)) = dir.load_checkpoint() else { return };
     let Some((about, _)) = found else {
         assert!(sealed || files[2] != FILES[2], "a valid checkpoint is refused: {inspected:?}");

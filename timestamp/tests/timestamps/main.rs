@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
-mod compat;
 mod lamport;
 mod layout;
 mod position;

@@ -10,9 +10,6 @@ use super::Wal;
 use crate::error::FileError;
 use crate::segment::SegmentHeader;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_wal::wal";
-
 impl Wal {
     /// The end of the disk space that is reserved.
     pub(crate) fn space_end(&self) -> Lsn {
@@ -108,9 +105,9 @@ impl Wal {
         let was_full = self.disk_full.swap(why.is_some(), Ordering::Relaxed);
         match why {
             Some(error) if !was_full => {
-                tracing::warn!(target: LOG_TARGET, %error, space_left = self.space_left(), "disk full; rejecting writes");
+                tracing::warn!(%error, space_left = self.space_left(), "disk full; rejecting writes");
             }
-            None if was_full => tracing::info!(target: LOG_TARGET, "disk space available; accepting writes"),
+            None if was_full => tracing::info!("disk space available; accepting writes"),
             _ => {}
         }
     }

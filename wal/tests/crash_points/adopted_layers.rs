@@ -43,7 +43,6 @@ fn adopt_with_layers(disk: Disk) {
     check_every_crash(disk, prepare, change, |dir, before, has_returned| {
         let after = Opened::of(dir);
         if has_returned || after.checkpoint.is_some() {
-            #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
             let (log, _) = DataDir::open(dir).unwrap().load_checkpoint().unwrap();
             assert_eq!(log.entries(), 10);
         } else {

@@ -54,7 +54,6 @@ impl Opened {
     /// Recovers the log, and checks that its history has exactly the epochs up to its last record.
     fn of(path: &Path) -> Opened {
         let dir = DataDir::open(path).unwrap();
-        #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
         let origin = dir.load_checkpoint().unwrap().1.map(|(metadata, _)| metadata);
         let recovered = dir.recover_log("test", origin.as_ref(), &mut |_, _| Ok(())).unwrap().unwrap();
         let checkpoint = origin.map(|metadata| metadata.from);

@@ -41,7 +41,7 @@ fn imports() -> Imports {
         let used = code.split("crate::").skip(1).flat_map(first_segments).filter(|name| *name != module);
         imports.entry(module.into()).or_default().extend(used.map(String::from));
     }
-    imports.retain(|module, _| module != "lib" && module != "compat");
+    imports.retain(|module, _| module != "lib");
     for (module, used) in &imports {
         let hidden = used.iter().find(|name| !name.is_empty() && !imports.contains_key(*name));
         assert_eq!(hidden, None, "`{module}` must import this from the module that defines it");

@@ -9,7 +9,6 @@
 mod support;
 
 mod checkpoint;
-mod compat;
 mod corruption;
 mod doubt;
 mod health;

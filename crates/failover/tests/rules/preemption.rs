@@ -99,15 +99,6 @@ fn f14_a_holder_that_has_not_served_gets_longer_after_each_election() {
 }
 
 #[test]
-#[allow(deprecated)]
-fn the_released_names_forward() {
-    use headwater_failover::election::{may_evict, promoted_may_evict};
-    let ros = detached(3, 1);
-    assert_eq!([&ros[..], &ros[..1]].map(|ros| may_evict(Fault::Ended, FIRST, TTL, ros)), [true, false]);
-    assert_eq!([FIRST, NEXT_TERM].map(|held| promoted_may_evict(FIRST, held, TTL)), [true, false]);
-}
-
-#[test]
 fn f14_preemption_needs_a_quorum_that_has_every_write_and_can_commit() {
     for fault in [Fault::Ended, Fault::Unreachable] {
         let ros = detached(3, 1);

@@ -7,8 +7,8 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
 /// Headwater's crates in a node, without the prefix `headwater_`.
-const CRATES: &str = "archive attach client coordination failover http layer_copy node pg protocol rdma \
-    replica ro_node rw_node security server settings shard_log sync timestamp wal";
+const CRATES: &str = "archive attach client coordination failover forward http node pg protocol rdma \
+    replica ro_node rw_node security server settings shard_log storage sync timestamp wal";
 /// The prefixes of the libraries that log.
 const LIBRARIES: &str =
     "axum h2 hyper mio object_store opentelemetry pgwire reqwest rustls sqlparser tokio tonic tower tracing";
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_replication_crates_can_be_selected() {
-        for text in ["headwater_replica=debug", "headwater_layer_copy=debug"] {
+        for text in ["headwater_replica=debug", "headwater_storage=debug"] {
             let filter = LogFilter::parse(text).unwrap();
             assert_eq!((filter.directives.as_str(), filter.unknown.len()), (text, 0));
         }

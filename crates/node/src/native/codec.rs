@@ -6,7 +6,7 @@ use headwater_protocol::frame::{Frame, Outgoing};
 use headwater_protocol::internal::{Hop, WriteAttempt};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Entry, Error, Lsn, Malformed, PackedMeta, ShardInfo, v2};
+use headwater_protocol::{Consistency, Entry, Lsn, Malformed, PackedMeta, ShardInfo, v2};
 
 use crate::reserved::policies::PolicyChange;
 use crate::{Operation, Read, Reply, ViewRequest, Write};
@@ -179,10 +179,6 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::WithMeta(reply, metas) => return v2::Response::WithMeta(Box::new(response(*reply)), metas),
         Reply::Recorded { repeated, reply } => {
             return v2::Response::Recorded { repeated, response: Box::new(response(*reply)) };
-        }
-        #[allow(deprecated)]
-        Reply::Passed(_) | Reply::Planned(_) => {
-            Response::Error(Error::InvalidArgument("an unfinished read has no response".into()))
         }
         Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
         Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },

@@ -13,8 +13,6 @@ use super::session::Limits;
 use crate::config::Common;
 use crate::{ConnectionPermits, Listener, Service, Stop, accept};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_node::server";
 /// Reserved permits, for ROs that attach and for connections in their handshake.
 const RESERVED_PERMITS: usize = 64;
 
@@ -51,9 +49,9 @@ impl Listener {
             async move {
                 match acceptor.receive(stream, peer, permit).await {
                     Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                        warn!(target: LOG_TARGET, %peer, %error, "connection rejected");
+                        warn!(%peer, %error, "connection rejected");
                     }
-                    Err(error) => debug!(target: LOG_TARGET, %peer, %error, "connection failed"),
+                    Err(error) => debug!(%peer, %error, "connection failed"),
                     Ok(()) => {}
                 }
             }

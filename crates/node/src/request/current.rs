@@ -9,8 +9,7 @@ use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeReport, NodeStatus};
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::internal::LogView;
-use headwater_shard_log::{AsyncLog, ShardLog};
+use headwater_shard_log::{AsyncLog, LogView, ShardLog};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 

@@ -12,8 +12,7 @@ use headwater_protocol::feed::{Cursor, FeedChange, FeedGap, FeedStart};
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
 use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
-use headwater_shard_log::internal::LogView;
-use headwater_shard_log::{AsyncLog, FeedReader, ShardLog, Whole};
+use headwater_shard_log::{AsyncLog, FeedReader, LogView, ShardLog, Whole};
 use tokio::sync::{Notify, watch};
 
 use crate::memory::feed_pool::{Share, Tier};

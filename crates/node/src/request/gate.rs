@@ -192,12 +192,6 @@ impl Admitted {
     pub(super) fn into_parts(self) -> (Operation, Option<BufferCharge>) {
         (self.operation, self.charge)
     }
-
-    /// For the deprecated methods, whose callers have authorized the request.
-    #[deprecated]
-    pub(crate) fn unchecked(operation: Operation) -> Admitted {
-        Admitted { operation, charge: None, writer: None, is_sql: false }
-    }
 }
 
 /// The memory of a request beyond the bytes that its client has sent. An endpoint charges those as they arrive.

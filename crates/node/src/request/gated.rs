@@ -11,9 +11,6 @@ use super::operation::Kind;
 use crate::memory::BufferCharge;
 use crate::{Admitted, Counters, Handled, HeadRun, Lookup, Origin, Service};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_node::service";
-
 /// Apart from [`Gated::start`] and [`Gated::is_rw`], its methods are those of [`Service`].
 pub(crate) struct Gated<S>(pub(super) Arc<S>);
 
@@ -34,8 +31,8 @@ impl<S: Service> Gated<S> {
         let (operation, charge) = admitted.into_parts();
         let kind = operation.kind();
         let span = match kind {
-            Kind::Read => debug_span!(target: LOG_TARGET, "read"),
-            Kind::Write => debug_span!(target: LOG_TARGET, "write"),
+            Kind::Read => debug_span!("read"),
+            Kind::Write => debug_span!("write"),
             Kind::Watch | Kind::Control => Span::none(),
         };
         let mut handled = {
@@ -90,7 +87,7 @@ impl<S: Service> Gated<S> {
 
 /// Whether [`Gated::start`] opens spans.
 pub(crate) fn is_traced() -> bool {
-    tracing::span_enabled!(target: LOG_TARGET, tracing::Level::DEBUG)
+    tracing::span_enabled!(tracing::Level::DEBUG)
 }
 
 /// Keeps a read's charge until its reply, and a write's until the RW has decided it. Then the memory quota covers it.

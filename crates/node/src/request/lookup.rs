@@ -50,39 +50,18 @@ impl From<Error> for Found {
     }
 }
 
-/// A [`Lookup`], as a query whose result is [`Found`].
-#[non_exhaustive]
-pub struct LookupQuery(Lookup);
-
-impl From<Lookup> for LookupQuery {
-    #[inline]
-    fn from(lookup: Lookup) -> LookupQuery {
-        LookupQuery(lookup)
+impl Lookup {
+    /// The only shard on which the result depends, if there is one.
+    pub fn shard(&self) -> Option<&ShardName> {
+        self.scope().shard()
     }
 }
 
-impl Query for LookupQuery {
+impl Query for Lookup {
     type Output = Found;
 
     #[inline]
     fn scope(&self) -> Scope<'_> {
-        self.0.depends_on()
-    }
-
-    #[inline]
-    fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Found, Option<Bounds>) {
-        self.0.find(log, position, served)
-    }
-}
-
-impl Lookup {
-    /// The only shard on which the result depends, if there is one.
-    pub fn shard(&self) -> Option<&ShardName> {
-        self.depends_on().shard()
-    }
-
-    #[inline]
-    pub(crate) fn depends_on(&self) -> Scope<'_> {
         match self {
             Lookup::Head(shard) | Lookup::HeadWithMeta(shard) => Scope::Head(shard),
             Lookup::Scan { shard, from, limit, .. } => Scope::Scan(shard, *from, *limit),
@@ -91,8 +70,7 @@ impl Lookup {
         }
     }
 
-    /// See [`Query::execute`].
-    pub(crate) fn find(&self, log: &ShardLog, position: Lsn, served: Served) -> (Found, Option<Bounds>) {
+    fn execute(&self, log: &ShardLog, position: Lsn, served: Served) -> (Found, Option<Bounds>) {
         match self {
             Lookup::Head(shard) | Lookup::HeadWithMeta(shard) => {
                 let query = HeadQuery::new(shard, matches!(self, Lookup::HeadWithMeta(_)));

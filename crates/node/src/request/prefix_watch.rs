@@ -8,9 +8,8 @@ use futures_util::future::select_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::limits::HEADS_BYTES_MAX;
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::internal::LogView;
 use headwater_shard_log::query::page;
-use headwater_shard_log::{AsyncLog, PrefixWatch, ShardLog, Whole};
+use headwater_shard_log::{AsyncLog, LogView, PrefixWatch, ShardLog, Whole};
 
 use crate::memory::Account;
 use crate::pace::unblock_detached;

@@ -14,14 +14,13 @@ use futures_util::future::{BoxFuture, FutureExt};
 use headwater_protocol::limits::{HEADS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, SHARDS_NAMES_MAX};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Error, Lsn, PackedMeta, ShardInfo};
-use headwater_shard_log::internal::LogView;
 use headwater_shard_log::query::{HeadsQuery, ListQuery, NamesQuery, Range, RangeQuery, Start, page};
-use headwater_shard_log::{AsyncLog, Query, Whole};
+use headwater_shard_log::{AsyncLog, LogView, Query, Whole};
 
 use crate::memory::Account;
 use crate::pace::unblock_detached;
 use crate::reserved::policies::Policies;
-use crate::{Found, Handled, Lookup, LookupQuery, Origin, Prefix, Read, Reply, next_slice, pace};
+use crate::{Found, Handled, Lookup, Origin, Prefix, Read, Reply, next_slice, pace};
 pub(crate) use cold::read_cold;
 pub use cold::read_pinned;
 use entries::SlicedRead;
@@ -40,7 +39,7 @@ pub trait ReadSource: Send + Sync + 'static {
     /// Serves or refuses a lookup, unless it has to wait.
     fn serve_now(
         &self,
-        view: LogView<'_, &LookupQuery>,
+        view: LogView<'_, &Lookup>,
         consistency: Consistency,
         origin: Origin<'_>,
     ) -> Option<Found>;
@@ -48,7 +47,7 @@ pub trait ReadSource: Send + Sync + 'static {
     /// Serves or refuses a lookup. Only a long commit can delay that beyond `deadline`.
     fn serve_later(
         self: Arc<Self>,
-        query: LookupQuery,
+        query: Lookup,
         consistency: Consistency,
         arrival: Instant,
         deadline: Instant,
@@ -64,8 +63,8 @@ pub(crate) enum LookupProgress<W> {
 
 /// Waits until the role's state is current for all shards. The reply is that to a read of no heads.
 pub fn barrier(source: &Arc<impl ReadSource>, consistency: Consistency, origin: Origin<'_>) -> Handled {
-    let query = Lookup::Barrier(None).into();
-    let found = source.clone().serve_later(query, consistency, origin.arrival, origin.deadline);
+    let found =
+        source.clone().serve_later(Lookup::Barrier(None), consistency, origin.arrival, origin.deadline);
     complete(|| found, source.log(), origin)
 }
 
@@ -78,31 +77,17 @@ impl Read {
         consistency: Consistency,
         origin: Origin<'_>,
     ) -> Handled {
-        let (log, Origin { arrival, deadline, .. }) = (source.log(), origin);
-        self.serve_with(log, origin, |lookup| {
-            let query = LookupQuery::from(lookup);
-            if let Some(view) = log.try_view(&query)
+        let log = source.log();
+        let Origin { arrival, deadline, .. } = origin;
+        let attempt = |lookup: Lookup| {
+            if let Some(view) = log.try_view(&lookup)
                 && let Some(found) = source.serve_now(view, consistency, origin)
             {
                 return LookupProgress::Found(found);
             }
             let source = source.clone();
-            LookupProgress::Wait(move || source.serve_later(query, consistency, arrival, deadline))
-        })
-    }
-
-    /// `attempt` starts one lookup at the read's consistency level.
-    #[inline]
-    pub(crate) fn serve_with<W, F>(
-        self,
-        log: &AsyncLog,
-        origin: Origin<'_>,
-        attempt: impl FnOnce(Lookup) -> LookupProgress<W>,
-    ) -> Handled
-    where
-        W: FnOnce() -> F + Send + 'static,
-        F: Future<Output = Found> + Send + 'static,
-    {
+            LookupProgress::Wait(move || source.serve_later(lookup, consistency, arrival, deadline))
+        };
         let lookup = match self {
             Read::Head { shard, with_meta: false } => Lookup::Head(shard),
             Read::Head { shard, with_meta: true } => Lookup::HeadWithMeta(shard),

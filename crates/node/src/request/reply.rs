@@ -8,8 +8,6 @@ use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Entry, Error, Lsn, PackedMeta, Seqno, ShardInfo, ShardName};
 use headwater_shard_log::query::Scanned;
 
-use crate::PlannedScan;
-
 /// The result of an [`Operation`](crate::Operation). A watch has many.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -43,12 +41,6 @@ pub enum Reply {
         policies: Vec<RetentionPolicy>,
         reflects: Reflects,
     },
-    #[deprecated(note = "the node uses `Found`")]
-    #[doc(hidden)]
-    Passed(Reflects),
-    #[deprecated(note = "the node uses `Found`")]
-    #[doc(hidden)]
-    Planned(Box<PlannedScan>),
     Committed {
         seqno: Seqno,
         lsn: Lsn,
@@ -130,8 +122,6 @@ impl Reply {
             | Reply::Names { reflects, .. }
             | Reply::List { reflects, .. }
             | Reply::Retention { reflects, .. } => Some(*reflects),
-            #[allow(deprecated)]
-            Reply::Passed(reflects) => Some(*reflects),
             Reply::WithMeta(reply, _) => reply.reflects(),
             _ => None,
         }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use headwater_protocol::{Epoch, v2};
+use headwater_protocol::Epoch;
 use headwater_security::Wire;
 use headwater_shard_log::ShardLog;
 use uuid::Uuid;
 
-use crate::compat::calls;
 use crate::{Counters, Handled, HeadRun, Lookup, Operation, Origin};
 
 /// The RW, as a role knows it.
@@ -33,14 +32,7 @@ impl WriteTarget {
 /// The request handler of a role: the RW or an RO.
 pub trait Service: Send + Sync + 'static {
     /// Handles an admitted request. Called on the connection's task, in its request order. Must not block.
-    ///
-    /// The default calls the deprecated methods.
-    #[allow(deprecated)]
-    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
-        let (service, call_v2) =
-            (self.clone(), |request| self.call_v2(request, origin.arrival, origin.deadline));
-        calls::handle(operation, origin, |call| self.call(call), call_v2, move || service.settle(false))
-    }
+    fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled;
 
     /// Which node executes writes. `None` while an RO is detached.
     fn write_target(&self) -> Option<WriteTarget> {
@@ -96,24 +88,5 @@ pub trait Service: Send + Sync + 'static {
     /// The role's state, for [pins](ShardLog::pin). Without it, a long listing fails if its shards change.
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
         None
-    }
-
-    /// Handles a request of protocol version 1.
-    #[deprecated(note = "the node calls `handle`")]
-    #[allow(deprecated)]
-    fn call(self: &Arc<Self>, _call: calls::Call) -> calls::Answer {
-        calls::unsupported_call()
-    }
-
-    /// Handles a request that is new in protocol version 2.
-    #[deprecated(note = "the node calls `handle`")]
-    #[allow(deprecated)]
-    fn call_v2(
-        self: &Arc<Self>,
-        _request: v2::Request,
-        _arrival: Instant,
-        _deadline: Instant,
-    ) -> calls::AnswerV2 {
-        calls::unsupported()
     }
 }

@@ -25,9 +25,6 @@ use crate::read::stats::FETCHES;
 use crate::state::ReplicaState;
 use crate::upstream::Upstream;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::read::fetcher";
-
 struct Fetch {
     words: Vec<usize>,
     number: u64,
@@ -67,7 +64,7 @@ impl ReplicaState {
             },
         };
         if let Err(error) = result {
-            debug!(target: LOG_TARGET, %error, "timestamp fetch failed");
+            debug!(%error, "timestamp fetch failed");
             upstream.link.close();
             upstream.queue.close();
         }

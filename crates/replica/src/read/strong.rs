@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use headwater_protocol::{Lsn, Served};
 use headwater_rdma::Transport;
-use headwater_shard_log::internal::LogView;
-use headwater_shard_log::{Bounds, Query};
+use headwater_shard_log::{Bounds, LogView, Query};
 use headwater_timestamp::Nanos;
 use tokio::time::timeout_at;
 use tracing::{Instrument, debug_span};
@@ -22,10 +21,6 @@ use crate::read::stats::{BY_LEASE, EXECUTED, FETCHES, STRONG};
 use crate::state::ReplicaState;
 use crate::unapplied::is_far_ahead;
 use crate::upstream::Upstream;
-
-/// Log filters match these names, so they do not follow the module path.
-const LOG_TARGET: &str = "headwater_ro_node::read";
-const FETCH_LOG_TARGET: &str = "headwater_ro_node::upstream";
 
 /// Only one in this many reads is timed, because reading the clock costs almost as much as reading the state.
 const TIMED_ONE_IN: u64 = 16;
@@ -47,9 +42,6 @@ pub enum Arrival {
     Now,
     /// At this time.
     At(Nanos),
-    /// At this time, and it was the first to request the fetch that its batch has waited for.
-    #[deprecated(note = "use `Arrival::Before`")]
-    Fetched(Nanos),
     /// Before a fetch that it has waited for. A coarse clock cannot show that order, but the fetch's number does.
     Before {
         /// When it arrived.
@@ -147,7 +139,7 @@ impl ReplicaState {
             }
             let is_fetching = fetch.is_some();
             let mut parked = fetch.take().unwrap_or_else(|| upstream.queue.park(deadline));
-            let span = is_fetching.then(|| debug_span!(target: FETCH_LOG_TARGET, "fetch"));
+            let span = is_fetching.then(|| debug_span!("fetch"));
             let fetched = (&mut parked).instrument(span.unwrap_or_else(tracing::Span::none));
             let Some(lsn) = levels.awaited() else {
                 fetched.await?;
@@ -222,7 +214,7 @@ impl ReplicaState {
     /// load, so only the reads of one thread share it.
     fn timestamp(&self, upstream: &Upstream, word: usize, arrival: Arrival) -> Option<(Lsn, Source)> {
         let load = || {
-            let _span = debug_span!(target: FETCH_LOG_TARGET, "fetch").entered();
+            let _span = debug_span!("fetch").entered();
             self.stats.counts.add(FETCHES, 1);
             upstream.load(word)
         };
@@ -244,8 +236,6 @@ impl ReplicaState {
             }
             (Transport::Shm, _) => Some((upstream.validate(Lsn::new(load().ok()?))?, Source::OwnFetch)),
             (_, Arrival::At(at)) => Some((upstream.fetched_since(word, at)?, Source::SharedFetch)),
-            #[allow(deprecated)]
-            (_, Arrival::Fetched(at)) => Some((upstream.fetched_since(word, at)?, Source::OwnFetch)),
             (_, Arrival::Before { at, fetch, is_first }) => {
                 let lsn = upstream.fetched_by(word, fetch).or_else(|| upstream.fetched_since(word, at))?;
                 Some((lsn, if is_first { Source::OwnFetch } else { Source::SharedFetch }))
@@ -298,7 +288,7 @@ impl ReplicaState {
         if let Some(upstream) = self.current().as_deref().filter(|_| self.positions.applied.get() < lsn) {
             upstream.pipeline.demand_log();
         }
-        self.positions.applied.reached(lsn).instrument(debug_span!(target: LOG_TARGET, "wait", %lsn)).await;
+        self.positions.applied.reached(lsn).instrument(debug_span!("wait", %lsn)).await;
         self.stats.wait.record_since(began);
     }
 

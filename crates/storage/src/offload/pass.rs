@@ -18,9 +18,6 @@ use super::failures::{Cause, Failures};
 use super::plan::{self, State};
 use crate::LogPrefix;
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_layer_copy::offload::pass";
-
 /// A pass starts no more work after this time, because its listing gets old.
 const PASS_MAX: Duration = Duration::from_secs(30);
 const PART_BYTES: u64 = 1 << 20;
@@ -141,7 +138,7 @@ impl Passes {
             self.failures.succeeded(name);
         }
         self.store.offload(layer, &verified)?;
-        debug!(target: LOG_TARGET, file = %layer.name, "history file offloaded");
+        debug!(file = %layer.name, "history file offloaded");
         Ok(())
     }
 
@@ -199,7 +196,7 @@ impl Passes {
             }
             self.store.repair(layer, &[Layer::at(staging.dir(), layer.name)?], &|| false)?;
             if left == copy.bytes {
-                info!(target: LOG_TARGET, "the offloaded history files are back on the disk");
+                info!("the offloaded history files are back on the disk");
             }
         }
         Ok(staging.discard()?)

@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 
 use super::link::Link;
 use super::machine::{Event, Machine};
-use super::{Driver, FollowError, LOG_TARGET, keep_alive};
+use super::{Driver, FollowError, keep_alive};
 use crate::replication::storage::{identity_of, report_full_disk};
 
 const LOGGED_FAILURES_MAX: usize = 64;
@@ -79,7 +79,7 @@ impl Driver {
         }
         self.task.state.link_info.lock().why.clone_from(&text);
         if !self.logged_failures.contains(&text) {
-            warn!(target: LOG_TARGET, error = %text, "not attached to the RW; retrying");
+            warn!(error = %text, "not attached to the RW; retrying");
         }
         self.logged_failures.retain(|logged| *logged != text);
         self.logged_failures.insert(0, text);
@@ -189,7 +189,7 @@ impl Driver {
         state.recent.applied(self.held.applied);
         state.rollback_detected.store(false, Ordering::Relaxed);
         if records > 0 {
-            info!(target: LOG_TARGET, records, after = %end.lsn, "dropping unapplied records that the RW lacks");
+            info!(records, after = %end.lsn, "dropping unapplied records that the RW lacks");
         }
 
         let Some(durable) = &self.task.durable else { return Ok(None) };
@@ -197,7 +197,7 @@ impl Driver {
         let _ = durable.dir.staging().discard();
         let (region, stop) = (Arc::clone(&attached.log_region), state.role_stop.clone());
         let on_failed = |error| {
-            error!(target: LOG_TARGET, %error, "WAL write or fsync failed; exiting");
+            error!(%error, "WAL write or fsync failed; exiting");
             std::process::exit(EXIT_DISK_FAILED);
         };
         let (recent, is_aborted) = (state.recent.clone(), move || stop.is_stopped());

@@ -12,7 +12,7 @@ use headwater_wal::LogCopy;
 use tracing::info;
 
 use super::machine::Event;
-use super::{Driver, FollowError, LOG_TARGET};
+use super::{Driver, FollowError};
 use crate::replication::quota::NodeBudget;
 use crate::state::LinkInfo;
 
@@ -46,7 +46,6 @@ impl Driver {
         let upstream = self.open_upstream(&attached, copy);
         let Attached { log_region, welcome, why, .. } = &attached;
         info!(
-            target: LOG_TARGET,
             rw = %welcome.address, transport = %upstream.link.transport(), epoch = %welcome.history.epoch(),
             from = %position.received.lsn, %why, "attached to the RW"
         );
@@ -83,7 +82,7 @@ impl Driver {
             state.stop_as_too_small();
         }
         info!(
-            target: LOG_TARGET, why = %end, applied = %self.held.applied.lsn, received = %self.held.position().received.lsn,
+            why = %end, applied = %self.held.applied.lsn, received = %self.held.position().received.lsn,
             "link to the RW closed"
         );
         state.flushing.send_replace(true);

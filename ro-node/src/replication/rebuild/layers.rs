@@ -12,7 +12,7 @@ use headwater_storage::{Access, FetchError, Fetcher, Source};
 use headwater_wal::layers::{DIRECTORY, LayerStore, Limits, Staging};
 use tracing::info;
 
-use super::{LOG_TARGET, RebuildError, Rebuilder};
+use super::{RebuildError, Rebuilder};
 
 impl Rebuilder<'_> {
     /// Fetches layers from the archive if possible, then from the RW, and from other members if the RW's copy is corrupt.
@@ -52,7 +52,7 @@ impl Rebuilder<'_> {
     ) -> Result<(), RebuildError> {
         let mut at = self.store(dir)?.end();
         if at < end {
-            info!(target: LOG_TARGET, from = %at, to = %end, "fetching history files");
+            info!(from = %at, to = %end, "fetching history files");
             self.state.link_info.lock().why = "fetching history files".into();
         }
         let Some(durable) = self.durable else {

@@ -141,7 +141,6 @@ fn h3_the_horizons_of_adopted_layers_are_part_of_the_consistency_point() {
             (Rebuilder { state: &state, durable: Some(&durable), archive: None }, log(0));
         let plan = rebuilder.plan(target.path(), &file, &rw, &held).unwrap();
         let taken = rebuilder.install(target.path(), &file, plan, &rw, &mut held);
-        #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
         let (recovered, checkpoint) = durable.dir.load_checkpoint().unwrap();
         assert_eq!((recovered.entries(), checkpoint.unwrap().1), (1000, horizon));
         assert_eq!(matches!(taken, Err(RebuildError::Reload)), reloads);

@@ -11,7 +11,7 @@ use headwater_wal::internal::{can_store_absence, set_absence};
 use tracing::info;
 use uuid::Uuid;
 
-use super::{Inner, LOG_TARGET, Members};
+use super::{Inner, Members};
 
 impl Members {
     /// The members that count in the list, and are detached.
@@ -42,7 +42,7 @@ impl Members {
         let saved = set_absence(&self.dir, Some(&absence).filter(|absence| !absence.nodes.is_empty()));
         self.inner.lock().is_absence_unsaved = saved.is_err();
         saved?;
-        info!(target: LOG_TARGET, absent = absence.nodes.len(), since = %absence.lsn, "absent members recorded");
+        info!(absent = absence.nodes.len(), since = %absence.lsn, "absent members recorded");
         self.exclude(absence.nodes);
         Ok(true)
     }

@@ -10,7 +10,7 @@ use headwater_protocol::replication::{Hello, Refusal, ToRo, send};
 use headwater_wal::{FileError, OpenError, checkpoint};
 use tracing::{error, info};
 
-use super::{AttachError, Attacher, LOG_TARGET, Stream};
+use super::{AttachError, Attacher, Stream};
 
 /// How long an RW that needs a checkpoint waits for the commit that would let it write one.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ impl Attacher {
     pub(super) fn note_corruption(&self, at: Lsn) {
         let (mut corruption, end) = (self.corruption.lock(), at.advance(1));
         if corruption.end < end {
-            error!(target: LOG_TARGET, %at, "corrupt log; a new checkpoint replaces it");
+            error!(%at, "corrupt log; a new checkpoint replaces it");
             corruption.end = end;
             self.wal.dir().request_checkpoint(end);
         }
@@ -58,7 +58,7 @@ impl Attacher {
         let mut file = File::open(path)?;
         let bytes = file.metadata()?.len();
         let at = if from == *lsn && have <= bytes { have } else { 0 };
-        info!(target: LOG_TARGET, ro = %hello.name, from = %lsn, at, bytes, "sending a checkpoint");
+        info!(ro = %hello.name, from = %lsn, at, bytes, "sending a checkpoint");
         send(&mut stream, &ToRo::Checkpoint { from: *lsn, at, bytes })?;
         file.seek(SeekFrom::Start(at))?;
         let sent = io::copy(&mut file, &mut stream).map_err(FileError::of("send", path));
@@ -94,7 +94,7 @@ impl Attacher {
             *since
         };
         if blocked_since.is_some_and(|since| since.elapsed() >= COMMIT_TIMEOUT) && !self.stop.is_stopped() {
-            error!(target: LOG_TARGET, "corrupt log keeps the ROs from attaching; stepping down");
+            error!("corrupt log keeps the ROs from attaching; stepping down");
             self.committer.writer.refuse();
             self.committer.abort_waits();
             self.stop.stop();

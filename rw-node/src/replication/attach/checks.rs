@@ -13,7 +13,7 @@ use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::ReadError;
 use tracing::{info, warn};
 
-use super::{Attacher, LOG_TARGET};
+use super::Attacher;
 
 /// How an RO's log, up to one of its records, relates to this one.
 enum Comparison {
@@ -82,7 +82,7 @@ impl Attacher {
             (_, Comparison::Prefix) => (true, received),
             (Comparison::Prefix, Comparison::Diverged(message)) => {
                 info!(
-                    target: LOG_TARGET, ro = %hello.name, %message,
+                    ro = %hello.name, %message,
                     "the RO must drop unapplied records that this log lacks"
                 );
                 (false, applied)
@@ -103,7 +103,7 @@ impl Attacher {
         if let Some(loss) = last_write.and_then(|write| proven_loss(self.wal.history(), applied, write))
             && let Err(error) = self.members.annotate(|annotations| annotations.add_loss(loss))
         {
-            warn!(target: LOG_TARGET, %loss, %error, "cannot record lost writes");
+            warn!(%loss, %error, "cannot record lost writes");
         }
     }
 

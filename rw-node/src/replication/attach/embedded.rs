@@ -18,7 +18,7 @@ use tracing::info;
 use uuid::{Builder, Uuid, Version};
 
 use super::standby::Charge;
-use super::{AttachError, Attacher, LOG_TARGET, Stream, next_request};
+use super::{AttachError, Attacher, Stream, next_request};
 
 /// The buffers and stacks of one handshake or link, charged to the memory for clients (C4).
 const MEMORY_BYTES: u64 = 1 << 20;
@@ -134,7 +134,7 @@ impl Attacher {
     fn send_copy(&self, hello: &Hello, selection: &Selection, format: u32, stream: Stream) -> io::Result<()> {
         let (committer, mut out) = (&self.committer, BufWriter::with_capacity(64 << 10, stream));
         let from = committer.last();
-        info!(target: LOG_TARGET, replica = %hello.name, from = %from.lsn, "sending a copy of the state");
+        info!(replica = %hello.name, from = %from.lsn, "sending a copy of the state");
         committer.replicas.embedded.retain(hello.node, Some(from.lsn));
         send(&mut out, &from)
             .and_then(|()| {

@@ -17,7 +17,7 @@ use headwater_wal::{SegmentReader, Wal};
 use tracing::warn;
 
 use super::queue_limit::QueueLimit;
-use super::{LOG_TARGET, ShipError, Shipper};
+use super::{ShipError, Shipper};
 use crate::ablations::ships_after_flush;
 use crate::replication::replicas::Replica;
 
@@ -187,7 +187,7 @@ impl Feed {
                 self.unvalidated.clear();
                 if self.next < self.tail {
                     warn!(
-                        target: LOG_TARGET, ro = %replica.name, from = %self.next,
+                        ro = %replica.name, from = %self.next,
                         "ring buffer overwritten during a shipment; resending"
                     );
                 }

@@ -10,7 +10,7 @@ use headwater_rdma::{CloseReason, LinkError, Transport};
 use tracing::{info, warn};
 
 use super::state::{ShipState, Step};
-use super::{LOG_TARGET, ShipError, Shipper};
+use super::{ShipError, Shipper};
 use crate::replication::replicas::Replica;
 use crate::replication::schedule::Member;
 
@@ -52,9 +52,9 @@ impl ShipTask {
         let Replica { name, link, why, .. } = &*shipper.replica;
         let transport = link.transport();
         if shipper.is_embedded {
-            info!(target: LOG_TARGET, replica = %name, %transport, from = %start, "embedded replica attached");
+            info!(replica = %name, %transport, from = %start, "embedded replica attached");
         } else {
-            info!(target: LOG_TARGET, ro = %name, %transport, from = %start, %why, "RO attached");
+            info!(ro = %name, %transport, from = %start, %why, "RO attached");
         }
         let state = ShipState::new(start, shipper.heartbeat);
         ShipTask { shipper, state, is_awaited: None, _resources: Box::new(resources) }
@@ -93,11 +93,11 @@ impl ShipTask {
             // The first step reports it.
             Err(LinkError::Closed { .. }) => {}
             Err(error) => {
-                warn!(target: LOG_TARGET, ro = %name, %error, "ring buffer not registered; shipping copies");
+                warn!(ro = %name, %error, "ring buffer not registered; shipping copies");
             }
             Ok(()) if !is_timely && link.transport() == Transport::Verbs => {
                 let error = "ring_bytes exceeds 4 MiB per ms of the lease";
-                warn!(target: LOG_TARGET, ro = %name, error, "ring buffer not registered; shipping copies");
+                warn!(ro = %name, error, "ring buffer not registered; shipping copies");
             }
             Ok(()) => {}
         }
@@ -140,33 +140,33 @@ impl ShipTask {
         let name = &replica.name;
         let transport = replica.link.transport();
         if shipper.is_embedded {
-            return info!(target: LOG_TARGET, replica = %name, why = %ended, "embedded replica detached");
+            return info!(replica = %name, why = %ended, "embedded replica detached");
         }
         match ended {
             // At shutdown, the RO closes the link once it has seen `STOPPING`. If the RW closed it, that word could be
             // lost.
             ShipError::Link(_) if shipper.has_everything() => {
-                info!(target: LOG_TARGET, ro = %name, "RO detached with the complete log");
+                info!(ro = %name, "RO detached with the complete log");
             }
             // Closing the link can discard the RO's last progress report.
             ShipError::Link(LinkError::Closed { why: CloseReason::PeerGone })
                 if self.state.announced_shutdown =>
             {
-                info!(target: LOG_TARGET, ro = %name, "RO detached after the complete log was sent");
+                info!(ro = %name, "RO detached after the complete log was sent");
             }
             ShipError::Link(_) if shipper.committer.replicas.is_replaced(replica) => {
-                info!(target: LOG_TARGET, ro = %name, %transport, "RO replaced its link");
+                info!(ro = %name, %transport, "RO replaced its link");
             }
-            ShipError::Link(error) => warn!(target: LOG_TARGET, ro = %name, %error, "RO disconnected"),
+            ShipError::Link(error) => warn!(ro = %name, %error, "RO disconnected"),
             ShipError::SegmentsDeleted => {
                 warn!(
-                    target: LOG_TARGET, ro = %name,
+                    ro = %name,
                     "RO needs deleted segments; it must fetch a checkpoint"
                 );
             }
             ShipError::Log(error) => {
                 tracing::error!(
-                    target: LOG_TARGET, ro = %name, %error,
+                    ro = %name, %error,
                     "cannot read the log for an RO; closing its link"
                 );
             }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use headwater_protocol::commit::Condition;
 use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::internal::{LogView, changed_names};
-use headwater_shard_log::{ShardLog, Snapshot, Whole};
+use headwater_shard_log::internal::changed_names;
+use headwater_shard_log::{LogView, ShardLog, Snapshot, Whole};
 
 use super::State;
 

@@ -55,14 +55,12 @@ fn a_corrupt_checkpoint_is_quarantined_only_if_there_is_a_fallback() {
     let damage =
         |path: &Path| File::options().write(true).open(path).unwrap().write_all_at(&[7; 64], BLOCKS_AT);
     damage(&newer).unwrap();
-    #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
     let (log, from) = dir.load_checkpoint().unwrap();
     assert!(from.is_some() && !log.is_empty());
     assert!(!newer.exists() && newer.with_extension("damaged").exists());
 
     damage(&older).unwrap();
     for _ in 0..2 {
-        #[allow(deprecated, reason = "it loads a checkpoint as recovery does, without the log")]
         let loaded = dir.load_checkpoint();
         assert!(matches!(loaded, Err(OpenError::Checkpoint { .. })));
     }

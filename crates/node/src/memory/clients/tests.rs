@@ -89,18 +89,6 @@ async fn an_idle_account_is_shed_for_a_larger_request() {
 }
 
 #[tokio::test]
-#[allow(deprecated)]
-async fn the_released_name_also_waits_for_shedding() {
-    let memory = memory(8 * MIB, 20 * MIB);
-    let (account, _charge) = holding(&memory, 15 * MIB);
-    account.0.balance.lock().large_since = Some(Instant::now() - 2 * GRACE);
-    let mut evicted = std::pin::pin!(account.evicted(false));
-    assert!(evicted.as_mut().now_or_never().is_none());
-    memory.observe(8 * MIB);
-    assert!(evicted.now_or_never().unwrap().to_string().contains("held the most"));
-}
-
-#[tokio::test]
 async fn clients_borrow_unused_memory_until_data_needs_it() {
     let memory = memory(8 * MIB, 20 * MIB);
     let (account, _charge) = holding(&memory, 15 * MIB);

@@ -22,8 +22,6 @@ use crate::request::handled::unsupported;
 use crate::request::operation::Kind;
 use crate::{Admitted, Handled, Operation, Origin, Reply, Service, Write, slice_is_over, unblock};
 
-/// Log filters match this name, so it does not follow the module path.
-const LOG_TARGET: &str = "headwater_node::session::requests";
 /// The limit on one connection's watches.
 const WATCHES_MAX: usize = 16_384;
 /// The memory of a request in flight, apart from its names.
@@ -442,6 +440,6 @@ fn pending_bytes(admitted: &Admitted, frame_bytes: usize) -> usize {
 }
 
 fn malformed_frame(malformed: &Malformed) -> io::Error {
-    debug!(target: LOG_TARGET, %malformed, "malformed frame; closing the connection");
+    debug!(%malformed, "malformed frame; closing the connection");
     io::Error::new(io::ErrorKind::InvalidData, malformed.to_string())
 }

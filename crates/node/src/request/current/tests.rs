@@ -6,14 +6,14 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName, v2};
+use headwater_protocol::{Consistency, Lsn, Seqno, Served, ShardName};
 use headwater_security::Wire;
 use headwater_shard_log::{Step, StepKind};
 use parking_lot::Mutex;
 
 use super::*;
 use crate::native::session::tests::{round_trip, serve_service};
-use crate::{Found, LookupQuery, Read, ReadSource, compat, stream_changes, stream_entries};
+use crate::{Found, Lookup, Read, ReadSource, stream_changes, stream_entries};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -31,17 +31,11 @@ impl ReadSource for Reader {
         &self.2
     }
 
-    fn serve_now(&self, view: LogView<'_, &LookupQuery>, _: Consistency, _: Origin<'_>) -> Option<Found> {
+    fn serve_now(&self, view: LogView<'_, &Lookup>, _: Consistency, _: Origin<'_>) -> Option<Found> {
         Some(view.execute(Lsn::ZERO, Served::Rw).0)
     }
 
-    async fn serve_later(
-        self: Arc<Self>,
-        query: LookupQuery,
-        _: Consistency,
-        _: Instant,
-        _: Instant,
-    ) -> Found {
+    async fn serve_later(self: Arc<Self>, query: Lookup, _: Consistency, _: Instant, _: Instant) -> Found {
         self.2.view(&query).await.execute(Lsn::ZERO, Served::Rw).0
     }
 }
@@ -162,25 +156,6 @@ async fn c3_requests_that_wait_for_a_large_commit_do_not_block_their_thread() {
     }
     tokio::spawn(session);
     assert!(matches!(native.await, Response::Head { entry: Some(_), .. }));
-}
-
-#[test]
-#[allow(deprecated)]
-fn the_deprecated_reads_need_no_runtime() {
-    let log = Arc::new(ShardLog::new());
-    let mut watch = compat::watch_prefix(log.clone(), String::new(), || Some(Lsn::ZERO));
-    let mut next = || std::iter::repeat_with(|| watch.next().now_or_never()).flatten().next().flatten();
-    next();
-    create(&log, 2000);
-    assert!(matches!(next(), Some(v2::Response::Changed { shards, .. }) if shards.len() == 2000));
-
-    let shards = (0..2000).map(shard).collect();
-    let heads = v2::Request::Heads { shards, with_data: false, consistency: Consistency::Strong };
-    let serve = |barrier: compat::Query| compat::Answer::Now(barrier.answer(&log, Lsn::ZERO, Served::Rw).0);
-    let answer = compat::SnapshotQuery::of(heads).unwrap().0.answer(&log, serve);
-    assert!(
-        matches!(answer, compat::AnswerV2::Now(v2::Response::Heads { shards, .. }) if shards.len() == 2000)
-    );
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_node::{Lookup, Reply};
+use headwater_node::{Found, Lookup, Reply};
 use headwater_protocol::regions::{log, region};
 use headwater_protocol::{Epoch, History, Seqno, ShardName};
 use headwater_rdma::{CloseReason, Link, LinkError, Read, Region, RegionId, Transport};
@@ -138,11 +138,11 @@ impl Pair {
     }
 
     fn strong_at_once(&self, query: &Lookup, arrival: Arrival) -> Option<Reply> {
-        self.state.serve_strong(self.state.log.blocking_view(query), arrival)
+        self.state.serve_strong(self.state.log.blocking_view(query), arrival).map(reply)
     }
 
     async fn strong(&self, query: &Lookup, arrival: Nanos) -> Reply {
-        self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap()
+        reply(self.state.strong(query, arrival, Instant::now() + Duration::from_secs(600)).await.unwrap())
     }
 
     /// Runs the fetcher until `reads` are done.
@@ -231,6 +231,14 @@ async fn settle(read: &mut std::pin::Pin<&mut impl Future<Output = Reply>>) -> P
         tokio::task::yield_now().await;
     }
     Poll::Pending
+}
+
+fn reply(found: Found) -> Reply {
+    match found {
+        Found::Reply(reply) => reply,
+        Found::Passed(reflects) => Reply::Head { entry: None, reflects },
+        Found::Planned(_) => panic!("no entry is evicted"),
+    }
 }
 
 fn served(response: &Reply) -> Served {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_node::Lookup;
+use headwater_node::{Found, Lookup};
 use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
 use headwater_protocol::{Entry, Epoch, Served};
 use headwater_shard_log::Query;
@@ -119,7 +119,10 @@ impl Unflushed {
             Lookup::Scan { shard, from, limit, bytes_max: u32::MAX, with_meta: false }
         };
         let pair = |entry: Entry| [serde_json::from_slice(&entry.data).unwrap(), entry.seqno.get()];
-        match lookup.execute(&self.log, Lsn::ZERO, Served::Rw).0 {
+        let Found::Reply(reply) = lookup.execute(&self.log, Lsn::ZERO, Served::Rw).0 else {
+            panic!("no entry is evicted");
+        };
+        match reply {
             Reply::Head { entry, .. } => json!({"heads": {"entries": [entry.map(pair)]}}),
             Reply::Scan { entries, more, .. } => {
                 json!({"scanned": {"entries": Vec::from_iter(entries.into_iter().map(pair)), "more": more}})

@@ -103,7 +103,7 @@ async fn a_waiting_read_moves_to_the_next_link() {
 async fn a_read_that_is_polled_after_its_deadline_uses_its_completed_fetch() {
     let pair = Pair::over(Transport::Tcp, LAYOUT);
     let (query, deadline) = (head("a"), Instant::now() + Duration::from_secs(60));
-    let mut read = pin!(async { pair.state.strong(&query, pair.now(), deadline).await.unwrap() });
+    let mut read = pin!(async { reply(pair.state.strong(&query, pair.now(), deadline).await.unwrap()) });
     assert!(settle(&mut read).await.is_pending());
     pair.fetching(pair.strong(&query, pair.now())).await;
     pair.upstream().queue.expire(deadline, &mut Vec::new());
@@ -144,20 +144,6 @@ async fn r1_on_a_coarse_clock_a_read_accepts_its_own_fetch_and_no_earlier_one() 
     assert!(pair.strong_at_once(&b, arrival).is_none(), "its word is from the first fetch");
 }
 
-#[test]
-#[allow(deprecated)]
-fn a_read_with_its_own_rdma_read_needs_the_applied_timestamp_and_the_epoch_lease() {
-    let pair = Pair::over(Transport::Verbs, LAYOUT);
-    let wait = |read, _: &Upstream| futures_util::FutureExt::now_or_never(read).and_then(Result::ok);
-    let read = || pair.state.strong_by_rdma(&head("a"), wait).as_ref().map(served);
-    let appended = pair.append("a", 0, 100);
-    assert_eq!(read(), None);
-    pair.apply(appended, 100);
-    assert_eq!((read(), pair.link.sampled.lock().len()), (Some(Served::FetchedGlobal), 2));
-    attach(&pair.state, Transport::Verbs, LAYOUT, FAR_US);
-    assert_eq!(read(), None);
-}
-
 #[tokio::test]
 async fn a_read_locks_the_queue_once_and_its_fetch_twice() {
     let pair = Pair::over(Transport::Tcp, LAYOUT);
@@ -181,7 +167,7 @@ async fn a_read_that_moves_to_another_task_is_woken_there_and_a_dropped_one_is_f
     let read = move || {
         let state = state.clone();
         Box::pin(async move {
-            state.strong(&head("a"), now, Instant::now() + Duration::from_secs(600)).await.unwrap()
+            reply(state.strong(&head("a"), now, Instant::now() + Duration::from_secs(600)).await.unwrap())
         })
     };
     let mut dropped = read();
