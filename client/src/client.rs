@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_protocol::internal::Author;
+use headwater_protocol::forwarding::Author;
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use headwater_protocol::{CommitMode, Consistency, Epoch, Lsn, Seqno, ShardName};
@@ -19,13 +19,13 @@ use headwater_security::Identity;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::ClientError;
 use crate::nodes::{Nodes, Scope};
 use crate::operation::message::Message;
 use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
 use crate::options::{Options, ReadFrom};
 use crate::session::{ReadResult, Session};
 use crate::timing::{Retries, STATUS_TIMEOUT, expiry};
+use crate::{Appended, ClientError};
 
 /// The timeout of a read on one node, unless it is the last node to try.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
@@ -332,7 +332,20 @@ impl Client {
 
     /// Writes a shard's first entry at `seqno`, which may be above 0. Returns the end LSN of its record.
     pub async fn begin(&self, shard: &ShardName, seqno: Seqno, data: Bytes) -> Result<Lsn, ClientError> {
-        self.write_once(operation::begin(shard, seqno, data, self.commit), self.expiry()).await
+        self.begin_entry(shard, seqno, data).await.map(|appended| appended.lsn)
+    }
+
+    /// Like [`Client::begin`]. It also tells whether the write is a repetition.
+    #[doc(hidden)]
+    pub async fn begin_entry(
+        &self,
+        shard: &ShardName,
+        seqno: Seqno,
+        data: Bytes,
+    ) -> Result<Appended, ClientError> {
+        let operation = operation::begin(shard, seqno, data, self.commit);
+        let (lsn, repeated) = self.write_or_repeat(operation, self.expiry()).await?;
+        Ok(Appended { seqno, lsn, repeated })
     }
 
     /// Removes entries below `cut`, never the head.

@@ -62,8 +62,6 @@ mod upgrade_format;
 mod confirm_clock;
 mod erase;
 mod view;
-#[doc(hidden)]
-pub mod internal;
 mod watch;
 
 #[cfg(test)]
@@ -103,7 +101,7 @@ pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchE
 pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
 pub use snapshot::{Snapshot, SnapshotReader};
 pub use upgrade_format::FormatUpgrade;
-#[doc(hidden)]
-pub use view::internal as view_internal;
 pub use view::{HeadMap, StateError, View, ViewError, ViewGuard, ViewState};
+#[doc(hidden)]
+pub use view::{Local, LocalBarrier, Update};
 pub use watch::Watch;

@@ -8,7 +8,7 @@
 mod changes;
 mod follower;
 mod heads;
-pub mod internal;
+mod open;
 mod progress;
 mod shared;
 
@@ -23,6 +23,7 @@ use self::follower::Running;
 pub use self::heads::HeadMap;
 use self::shared::AnyState;
 use crate::{Client, ClientError, Consistency, FeedBatch, FeedGap, FeedPosition, Lsn};
+pub use open::{Local, LocalBarrier, Update};
 
 /// An error of a [`ViewState`].
 pub type StateError = Box<dyn std::error::Error + Send + Sync>;
@@ -98,13 +99,13 @@ impl Client {
     /// Keeps `state` current with the changes under a prefix, and returns once it has caught up with a node. It needs
     /// log format 3, and access to the whole prefix.
     pub async fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
-        internal::view(self, prefix, state, None).await
+        self.open_view_with(prefix, state, None).await
     }
 
     /// Keeps the newest entry of each shard under a prefix in memory, and returns once it has them all. It needs access
     /// to the whole prefix.
     pub async fn head_map(&self, prefix: &str) -> Result<View<HeadMap>, ViewError> {
-        internal::head_map(self, prefix, None).await
+        self.head_map_with(prefix, None).await
     }
 }
 

@@ -135,18 +135,12 @@ pub use export::{Access, EXPORTS_MAX, Export, RegionId};
 #[cfg(headwater_loom)]
 pub use place::place;
 pub use poller::{BUSY_POLL_MAX, Poller};
+pub use proof::{PROOF_WORDS, ProofError, Stage, proof_export, prove};
 pub use read_many::ReadMany;
 pub use region::{Region, RegionError};
+#[cfg(not(headwater_loom))]
+pub use tcp::multiplexed::multiplexed_link;
 pub use transfer::{LinkStats, Source, Transfer, TransferId};
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::proof::{PROOF_WORDS, ProofError, Stage, proof_export, prove};
-    pub use crate::region::wake_on_ring;
-    #[cfg(not(headwater_loom))]
-    pub use crate::tcp::multiplexed::multiplexed_link;
-}
 
 /// A step of [`Link::post`].
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,6 @@ pub const BUSY_POLL_MAX: Duration = Duration::from_secs(1);
 
 /// The one thread that waits for a link's doorbells. While it polls, a doorbell costs neither side a system call or
 /// a wake-up, except for those of a tcp link itself.
-#[non_exhaustive]
 pub struct Poller<'a> {
     link: &'a dyn Link,
     region: &'a Region,

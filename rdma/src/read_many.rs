@@ -9,7 +9,6 @@ use crate::{LinkError, Read, poll_result};
 
 /// Several reads in flight: a future of their values, in the order requested. It fails if any read fails.
 #[must_use = "the future returns the values"]
-#[non_exhaustive]
 pub struct ReadMany(Progress);
 
 enum Progress {

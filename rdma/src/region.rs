@@ -1,10 +1,9 @@
-use std::fmt;
-use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
+use std::{fmt, io};
 
 use headwater_sync::atomic::AtomicU64;
 use rustix::fs::{FallocateFlags, MemfdFlags, SealFlags};
@@ -37,12 +36,6 @@ pub struct Region {
     bulk_from: AtomicUsize,
     /// See [`wake_on_ring`].
     waker: OnceLock<Waker>,
-}
-
-/// Lets one thread wait for many regions: from now on, [`Region::ring`] also wakes `waker`. A peer on shm rings
-/// without that call, and wakes only the threads in [`Region::sleep`]. Panics if the region already has a waker.
-pub fn wake_on_ring(region: &Region, waker: Waker) {
-    assert!(region.waker.set(waker).is_ok(), "a region has at most one waker");
 }
 
 /// Why a region could not be created.
@@ -174,6 +167,12 @@ impl Region {
     /// The backing memfd.
     pub(crate) fn file(&self) -> BorrowedFd<'_> {
         self.file.as_ref().expect("a private region is not exported").as_fd()
+    }
+
+    /// Lets one thread wait for many regions: from now on, [`Region::ring`] also wakes `waker`. A peer on shm rings
+    /// without that call, and wakes only the threads in [`Region::sleep`]. Panics if the region already has a waker.
+    pub fn wake_on_ring(&self, waker: Waker) {
+        assert!(self.waker.set(waker).is_ok(), "a self has at most one waker");
     }
 }
 

@@ -12,7 +12,6 @@ use crate::export::RegionId;
 
 /// Where the words of a [`Transfer`] come from.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Source<'a> {
     /// Memory that other threads may write. The link reads it at any time until the transfer is
     /// [complete](crate::Link::is_complete), and the peer may receive any mix of the bytes that it held.
@@ -40,7 +39,6 @@ impl Source<'_> {
 
 /// A write for [`Link::transfer`](crate::Link::transfer).
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Transfer<'a> {
     /// The words to write.
     pub source: Source<'a>,
@@ -83,7 +81,6 @@ pub struct TransferId(pub(crate) u64);
 
 /// What a link has posted since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct LinkStats {
     /// Calls that passed requests on: `ibv_post_send`, or sends on a socket. shm makes none.
     pub sends: u64,

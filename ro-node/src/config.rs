@@ -1,6 +1,5 @@
 use headwater_attach::Choice;
-use headwater_node::config::Switch;
-use headwater_node::internal::settings::{Settings, declare_settings};
+use headwater_node::config::{Settings, Switch, declare_settings};
 use headwater_protocol::CommitMode;
 use headwater_settings::{address, de, list};
 use serde::Deserializer;

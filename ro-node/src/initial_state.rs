@@ -11,16 +11,16 @@ use std::sync::Arc;
 use headwater_archive::Archive;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
-use headwater_wal::{AnyRecord, DataDir, LogIdentity, Received, Record};
+use headwater_wal::{DataDir, LogIdentity, Received};
 
 /// The initial state of an RO.
-pub struct InitialState<R = Record> {
+pub struct InitialState {
     /// The shards.
     pub log: Arc<ShardLog>,
     /// The last applied record.
     pub applied: LastRecord,
     /// The later records in the local log. They are applied only after the RW has committed them (S3).
-    pub tail: VecDeque<Received<R>>,
+    pub tail: VecDeque<Received>,
     /// The consistency point of the checkpoint that the state was loaded from.
     pub whole: Lsn,
     /// The local log; `None` without a data directory.
@@ -37,21 +37,6 @@ impl InitialState {
             applied: LastRecord::default(),
             tail: VecDeque::new(),
             whole: Lsn::ZERO,
-            kept,
-            archive,
-        }
-    }
-}
-
-impl From<InitialState> for InitialState<AnyRecord> {
-    fn from(
-        InitialState { log, applied, tail, whole, kept, archive }: InitialState,
-    ) -> InitialState<AnyRecord> {
-        InitialState {
-            log,
-            applied,
-            tail: tail.into_iter().map(Received::from).collect(),
-            whole,
             kept,
             archive,
         }

@@ -42,15 +42,13 @@ use std::time::Instant;
 use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
 use headwater_node::config::Switch;
-use headwater_node::internal::host_settings;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_replica::{Held, SeedAddresses};
 use headwater_storage::Access;
-use headwater_wal::internal::absence;
-use headwater_wal::{AnyRecord, LogState, OpenError};
+use headwater_wal::{LogState, OpenError};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -105,7 +103,7 @@ pub fn run(
     server: Server,
     config: &Config,
     entry_bytes_max: usize,
-    initial: InitialState<AnyRecord>,
+    initial: InitialState,
 ) -> Result<Ended, RoError> {
     let node = initial.kept.as_ref().map_or_else(Uuid::new_v4, |durable| durable.dir.node());
     let state = open_state(host, config, &initial, node)?;
@@ -144,7 +142,7 @@ pub fn run(
 fn open_state(
     host: &Host,
     config: &Config,
-    initial: &InitialState<AnyRecord>,
+    initial: &InitialState,
     node: Uuid,
 ) -> Result<Arc<State>, RoError> {
     let dir = initial.kept.as_ref().map(|durable| &durable.dir);
@@ -171,7 +169,7 @@ fn open_state(
     // A log that has reached a later epoch is no longer in doubt.
     let doubt = dir.map(|dir| dir.doubt()).transpose()?.flatten();
     *state.doubt.get_mut() = doubt.filter(|doubt| *doubt >= state.control.epoch());
-    state.absence = dir.map(|dir| absence(dir)).transpose()?.flatten();
+    state.absence = dir.map(|dir| dir.absence()).transpose()?.flatten();
     if let Some(identity) = identity {
         state.recent.attach(state.dir.as_deref(), identity, None, initial.applied);
     }
@@ -209,8 +207,8 @@ fn follower_task(
         state: state.clone(),
         peer,
         transport: config.transport,
-        rdma_tos: host_settings(host).rdma_tos,
-        busy_poll: host_settings(host).busy_poll.unwrap_or_default(),
+        rdma_tos: host.common.rdma_tos,
+        busy_poll: host.common.busy_poll.unwrap_or_default(),
         read_lease: config.read_lease == Switch::On,
         durable,
         archive: archive.map(|archive| ArchiveSource { archive, runtime: host.runtime.handle().clone() }),

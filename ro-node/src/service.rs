@@ -13,10 +13,9 @@ use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
     SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
-use headwater_protocol::internal::is_unknown_address;
 use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::layers::Lineage;
-use headwater_protocol::replication::{Refusal, ToRo, send};
+use headwater_protocol::replication::{Refusal, ToRo, is_unknown_address, send};
 use headwater_protocol::status::{
     Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
     UpstreamStatus,
@@ -70,7 +69,6 @@ impl Service for Ro {
                 stream_feed(self.clone(), log.clone(), prefix, *start, consistency, origin)
             }
             Operation::View(view) => view.stream(self.clone(), self.log.clone(), origin),
-            _ => return Handled::unsupported(),
         };
         Handled::Stream(replies.take_until(self.state.clone().detached_too_long()).boxed())
     }

@@ -7,22 +7,19 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use headwater_failover::commit_mode::stores_list_first;
-use headwater_failover::internal::is_same_list;
+use headwater_failover::is_same_list;
 use headwater_failover::quorum::Quorum;
 use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer};
 use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::Absence;
-use headwater_protocol::internal::RdmaFallback;
 use headwater_protocol::order::Pledge;
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::replication::{Members, ReplicationPosition};
-use headwater_protocol::status::{FailoverStatus, LogPosition};
+use headwater_protocol::status::{Absence, FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
-use headwater_replica::internal::Contact;
-use headwater_replica::{Positions, ReplicaState, SeedAddresses, Upstream};
+use headwater_replica::{Contact, Positions, ReplicaState, SeedAddresses, Upstream};
 use headwater_storage::Storage;
-use headwater_wal::internal::doubt_limit;
 use headwater_wal::{DataDir, FileError, LogIdentity, Received, RecentLog};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -93,10 +90,10 @@ pub(crate) struct LinkInfo {
 }
 
 impl State {
-    pub(crate) fn new<R>(
+    pub(crate) fn new(
         rw_address: String,
         timer: Timer,
-        initial: &InitialState<R>,
+        initial: &InitialState,
         cluster_id: Option<Uuid>,
         seeds: SeedAddresses,
         pledge: Pledge,
@@ -270,7 +267,7 @@ impl State {
         status.rollback_detected = self.rollback_detected.load(Ordering::Relaxed);
         status.attach_failing = self.attach_failing.load(Ordering::Relaxed);
         status.doubt = doubt;
-        status.doubt_limit = doubt.and(self.dir.as_deref()).and_then(doubt_limit);
+        status.doubt_limit = doubt.and(self.dir.as_deref()).and_then(DataDir::doubt_limit);
         status.absence = self.absence.clone().filter(|absence| absence.epoch >= self.control.epoch());
         status.is_non_voter = !self.is_voter && self.dir.is_some();
         status.annotations = self.annotations.lock().clone();

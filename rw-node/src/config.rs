@@ -3,12 +3,11 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use headwater_failover::commit_mode::EpochMode;
-use headwater_node::config::{ConfigError, Switch};
-use headwater_node::internal::settings::{
-    Settings, declare_settings, duration_or_off, off_or_within, require, show_duration, show_duration_or_off,
-    within,
+use headwater_node::config::{
+    ConfigError, Settings, Switch, declare_settings, duration_or_off, off_or_within, require, show_duration,
+    show_duration_or_off, within,
 };
-use headwater_protocol::internal::ElectionMethod;
+use headwater_protocol::election::ElectionMethod;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
 use headwater_protocol::{CommitMode, formats};
@@ -168,9 +167,9 @@ declare_settings! {
         /// Whether `commit` overrides the settings of later RWs.
         #[serde(skip)]
         pub(crate) commit_pinned: bool = false,
-        /// Set on a node that has `election_timeout`.
+        /// On a node that has `election_timeout`: the method by which the RW permits elections (F25).
         #[serde(skip)]
-        pub(crate) election_method: Option<ElectionMethod> = None,
+        pub election_method: Option<ElectionMethod> = None,
     }
 }
 

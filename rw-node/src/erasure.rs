@@ -5,12 +5,11 @@
 use std::io;
 use std::sync::Arc;
 
-use headwater_protocol::internal::shard_of_receipt;
 use headwater_protocol::receipt::producer::RECEIPTS_KEPT;
+use headwater_protocol::receipt::shard_of_receipt;
 use headwater_protocol::status::ErasureStatus;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};
-use headwater_shard_log::internal::producers;
 use headwater_shard_log::{ColdRead, ShardLog, not_loaded};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -61,7 +60,7 @@ impl ProducerSearch {
 /// Logs and counts the producers.
 fn search(log: &ShardLog) -> u64 {
     let mut found = 0;
-    for producer in producers(log) {
+    for producer in log.producers() {
         let name = Name(producer.as_str());
         match last_with_erased_name(log, &producer) {
             Ok(None) => continue,

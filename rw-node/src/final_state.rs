@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use headwater_protocol::LastRecord;
 use headwater_shard_log::ShardLog;
-use headwater_wal::{AnyRecord, DataDir, LogIdentity, LogState, Received, Record};
+use headwater_wal::{DataDir, LogIdentity, LogState, Received, Record};
 
 use crate::write::commit::Committer;
 
@@ -19,7 +19,7 @@ pub struct FinalState {
     /// The last committed record.
     pub applied: LastRecord,
     /// The close record, unless a full disk has prevented it. It stays unapplied, because the next RW may lack it (F12).
-    pub close: Option<Received<AnyRecord>>,
+    pub close: Option<Received>,
 }
 
 impl FinalState {
@@ -29,7 +29,7 @@ impl FinalState {
         let Committer { wal, log, .. } = committer;
         let close = if applied.lsn < wal.flushed() { Some(wal.record_info(applied.lsn).ok()?) } else { None };
         let close = close.map(|info| Received {
-            record: AnyRecord::V1(Record::Close),
+            record: Record::Close,
             start: info.start,
             end: info.end,
             epoch: info.epoch,

@@ -1,6 +1,6 @@
 //! The primary (RW): orders every write, makes it durable and ships it to the read replicas (ROs).
 //!
-//! `internal::serve_epoch` runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
+//! [`serve_epoch`] runs the role for one epoch, from start-up to graceful shutdown. `headwater-server` decides when
 //! a node takes the role, `headwater-node` runs its client sessions, and `headwater-wal` stores its log.
 //!
 //! | Module | Job |
@@ -68,8 +68,6 @@ mod erasure;
 mod storage;
 mod service;
 mod final_state;
-#[doc(hidden)]
-pub mod internal;
 
 use std::convert::Infallible;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -80,9 +78,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use headwater_archive::{Archive, Archiver};
-use headwater_failover::internal::grant_permit;
+use headwater_failover::grant_permit;
 use headwater_node::config::Switch;
-use headwater_node::internal::{configured_addresses, host_settings};
 use headwater_node::{EXIT_DISK_FAILED, HealthProbe, Host, Server, ServerError, Stop};
 use headwater_protocol::annotations::Annotations;
 use headwater_protocol::regions::log;
@@ -103,8 +100,7 @@ use uuid::Uuid;
 
 pub use crate::config::Config;
 use crate::config::WhenShort;
-use crate::final_state::FinalState;
-use crate::internal::EpochEnd;
+pub use crate::final_state::FinalState;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::membership::members::Members;
@@ -151,8 +147,22 @@ fn io_error(doing: &'static str) -> impl FnOnce(std::io::Error) -> RwError {
     move |source| RwError::Io { doing, source }
 }
 
-/// See [`internal::serve_epoch`].
-fn serve_epoch(
+/// Why the RW role has ended without an error.
+#[expect(clippy::large_enum_variant, reason = "there is one value per epoch")]
+pub enum EpochEnd {
+    /// The process is shutting down.
+    Stopped,
+    /// The node has stepped down.
+    SteppedDown {
+        /// The commit mode with which it continues as the RW, if an operator has requested a change (F21).
+        next_commit: Option<CommitMode>,
+        /// Its state; `None` if the log must be recovered.
+        state: Option<FinalState>,
+    },
+}
+
+/// Starts a new epoch from `initial`, and serves as the RW until the process shuts down or the node steps down.
+pub fn serve_epoch(
     host: &Host,
     server: Server,
     config: &Config,
@@ -465,7 +475,7 @@ fn start_replication(
         standby: StandbyLinks::default(),
         verbs,
         is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
-        rdma_tos: host_settings(host).rdma_tos,
+        rdma_tos: host.common.rdma_tos,
         shippers: ship_threads.shippers(),
         members: parts.members,
         promised_max: Default::default(),
@@ -496,7 +506,7 @@ fn start_rdma_listener(host: &Host, pending_links: &PendingLinks) -> Result<Rdma
 
 fn start_ship_threads(host: &Host, committer: &Committer) -> Result<ShipThreads, RwError> {
     let session_threads = host.runtime.metrics().num_workers();
-    let busy_poll = host_settings(host).busy_poll.unwrap_or_default();
+    let busy_poll = host.common.busy_poll.unwrap_or_default();
     ShipThreads::start(committer.replicas.clone(), session_threads, busy_poll)
         .map_err(io_error("cannot start the threads that ship the log"))
 }
@@ -521,7 +531,7 @@ fn new_service(
         attacher: attacher.clone(),
         endpoints: host.doors.clone(),
         identity: host.identity.clone(),
-        configured_addresses: configured_addresses(host).to_vec(),
+        configured_addresses: host.configured_addresses.clone(),
         counters: Arc::default(),
         health: HealthProbe::of(host),
         timer: host.timer,

@@ -99,7 +99,6 @@ impl Service for Rw {
             Operation::View(view) => Handled::Stream(view.stream(self.clone(), self.log.clone(), origin)),
             Operation::Status => Handled::Now(self.status()),
             Operation::Command(json) => self.command(&json, deadline),
-            _ => Handled::unsupported(),
         }
     }
 

@@ -29,7 +29,6 @@ const COPY_MESSAGE_BYTES: usize = 64 << 10;
 
 /// A node's endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Endpoint {
     /// The native protocol.
     Native,

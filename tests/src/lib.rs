@@ -1,6 +1,6 @@
 //! Fixtures for the process tests in `tests/`, on top of [`headwater_harness`].
 //!
-//! - `internal` is the test kit: helpers for clusters, nodes, commands, files and relays.
+//! - [`kit`] has helpers for clusters, nodes, commands, files and relays.
 //! - [`etcd`], [`postgresql`] and [`s3`] start private servers.
 //! - [`faulty_host`] makes a node's disk hang or fail, and its wall clock jump.
 //! - [`browser`] renders the status page.
@@ -20,7 +20,6 @@ pub mod manual;
 pub mod batch;
 pub mod application;
 pub mod reordering;
-#[doc(hidden)]
-pub mod internal;
+pub mod kit;
 
 pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};

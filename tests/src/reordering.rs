@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 
-use crate::internal::Relay;
+use crate::kit::Relay;
 
 const WRITE: u64 = 1;
 /// The size of the pieces of a write to the ring buffer. Control words travel singly.

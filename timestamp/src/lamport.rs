@@ -35,7 +35,6 @@ pub struct Stamp {
 ///   time never decreases.
 ///
 /// It is valid for one epoch only (R6). It is kept small, because there is one per table slot.
-#[non_exhaustive]
 pub struct LamportTimestamp {
     /// Held to change the cached stamp.
     writer: Mutex<()>,

@@ -6,7 +6,7 @@ use headwater_protocol::Lsn;
 use headwater_sync::atomic::Ordering;
 
 use crate::error::AppendError;
-use crate::record::{AnyKind, HEADER_BYTES, Prepared};
+use crate::record::{HEADER_BYTES, Kind, Prepared};
 use crate::wal::Wal;
 
 /// The log's single writer. The RW keeps it under its writer lock, which orders the log (W1).
@@ -56,7 +56,7 @@ impl Appender {
         // The format record may use the rest of the current segment even on a full disk, so that a cluster that is
         // bootstrapped there still gets its log format.
         let end = match record.kind() {
-            AnyKind::Format => self.reserved_end(),
+            Kind::Format => self.reserved_end(),
             _ if record.is_removal => self.wal.removals_end(),
             _ => self.wal.usable_end(),
         };

@@ -15,7 +15,7 @@ use crate::checkpoint::{self, Budget, Metadata};
 use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::layers::{LayerStore, Limits};
-use crate::record::{AnyRecord, Record};
+use crate::record::Record;
 use crate::recovered::{Recovered, replay_each};
 use crate::segment;
 
@@ -23,25 +23,27 @@ use crate::segment;
 const EVICTED_BYTES_MIN: u64 = 4 << 20;
 
 /// The state as far as the log is known to be committed, the rest of the log, and the consistency point.
-pub type RecoveredState = (ShardLog, Recovered<AnyRecord>, Lsn);
+pub type RecoveredState = (ShardLog, Recovered, Lsn);
 
 /// A state and its store, which is empty if the state evicts nothing.
 type StateAndStore = (ShardLog, Arc<LayerStore>);
 
-impl AnyRecord {
+impl Record {
     /// The memory of the entries that it adds, if they keep their metadata.
     #[inline]
     pub fn entries_memory(&self) -> u64 {
         match self.plain() {
-            AnyRecord::V1(Record::Change(Change::Append { data, .. })) => {
+            Record::Change(Change::Append { data, .. }) => {
                 entries_memory(1, data.len() as u64) + metas_memory(1)
             }
-            AnyRecord::V1(_)
-            | AnyRecord::Format
-            | AnyRecord::Format4
-            | AnyRecord::Erasure
-            | AnyRecord::WithReceipt(_) => 0,
-            AnyRecord::Commit(steps) => {
+            Record::Change(_)
+            | Record::EpochStart(..)
+            | Record::Close
+            | Record::Format
+            | Record::Format4
+            | Record::Erasure
+            | Record::WithReceipt(_) => 0,
+            Record::Commit(steps) => {
                 let adding = steps.iter().filter(|step| step.kind.adds());
                 adding.map(|step| entries_memory(1, step.data.len() as u64) + metas_memory(1)).sum()
             }
@@ -104,7 +106,7 @@ impl DataDir {
         let (origin, whole) = checkpoint.unzip();
         // Preserves an out-of-memory error, which `replay_each` would report as a corrupt log.
         let mut fits = Ok(());
-        let recovered = self.recover_as(cluster, origin.as_ref(), Ok, |batch| {
+        let recovered = self.recover_batches(cluster, origin.as_ref(), |batch| {
             log.prefetch(batch.iter().flat_map(|received| received.record.shards()));
             replay_each(batch, |mut record, lsn, time_ms| {
                 budget.drop_needless_data(&mut record, lsn);
@@ -192,15 +194,15 @@ impl DataDir {
         let mut cuts = HashMap::new();
         self.recover_log(cluster, origin.as_ref(), &mut |record, lsn| {
             match record {
-                AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => {
-                    cuts.extend([(shard, (cut.get(), lsn))])
-                }
-                AnyRecord::V1(_)
-                | AnyRecord::Format
-                | AnyRecord::Format4
-                | AnyRecord::Erasure
-                | AnyRecord::WithReceipt(_) => {}
-                AnyRecord::Commit(steps) => {
+                Record::Change(Change::Truncate { shard, cut }) => cuts.extend([(shard, (cut.get(), lsn))]),
+                Record::Change(_)
+                | Record::EpochStart(..)
+                | Record::Close
+                | Record::Format
+                | Record::Format4
+                | Record::Erasure
+                | Record::WithReceipt(_) => {}
+                Record::Commit(steps) => {
                     let removing = steps.into_iter().filter(|step| !step.kind.adds());
                     cuts.extend(removing.map(|step| (step.shard, (step.last.get() + 1, lsn))));
                 }

@@ -31,7 +31,7 @@ use crate::health::DiskHealth;
 use crate::identity::LogIdentity;
 use crate::marker::Marker;
 use crate::receive::Received;
-use crate::record::{AnyRecord, WORD_BYTES};
+use crate::record::WORD_BYTES;
 use crate::segment::{Layout, SegmentHeader, SegmentWriter};
 
 /// Records that no commit waits for are batched for this long.
@@ -157,7 +157,7 @@ impl LogCopy {
     }
 
     /// Queues the next record, with its words as they appear in the log.
-    pub fn enqueue(&self, received: &Received<AnyRecord>, header: &[u64], body: &[u64]) {
+    pub fn enqueue(&self, received: &Received, header: &[u64], body: &[u64]) {
         let wakes = self.shared.queue.lock().push(received, header, body);
         if wakes {
             self.shared.changed.notify_one();
@@ -177,6 +177,11 @@ impl LogCopy {
     /// The end of the log that is durable on this node's disk.
     pub fn persisted(&self) -> Lsn {
         Lsn::new(self.shared.persisted.load(Ordering::Acquire))
+    }
+
+    /// Keeps the unflushed log of it small beside a memory quota of `quota` bytes (H6).
+    pub fn fit_to_quota(&self, quota: u64) {
+        self.shared.queue.lock().fit(quota);
     }
 }
 
@@ -213,11 +218,6 @@ impl Shared {
         let chunks = queue.take_batch();
         (!chunks.is_empty()).then_some(chunks)
     }
-}
-
-/// Keeps the unflushed log of `copy` small beside a memory quota of `quota` bytes (H6).
-pub fn fit_copy_to_quota(copy: &LogCopy, quota: u64) {
-    copy.shared.queue.lock().fit(quota);
 }
 
 struct Writer {

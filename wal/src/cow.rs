@@ -19,7 +19,6 @@ const NO_COMPRESSION: IFlags = IFlags::from_bits_retain(0x400);
 
 /// Whether overwriting the WAL in a directory needs free space.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum CopyOnWrite {
     /// The file system is not known to be copy-on-write.
     No,

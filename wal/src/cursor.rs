@@ -5,7 +5,7 @@
 use headwater_protocol::{History, Lsn};
 
 use crate::error::Flaw;
-use crate::record::{AnyRecord, HEADER_WORDS, Header, Record};
+use crate::record::{HEADER_WORDS, Header, Record};
 
 /// A position between two records of a log with a known history.
 ///
@@ -50,8 +50,8 @@ impl Cursor {
     }
 
     /// Checks the body that belongs to a header from [`Cursor::header`] and steps past the record.
-    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<AnyRecord, Flaw> {
-        self.accept(header, header.any_record(body)?)
+    pub(crate) fn step(&mut self, header: &Header, body: &[u64]) -> Result<Record, Flaw> {
+        self.accept(header, header.record(body)?)
     }
 
     /// Whether a header that another cursor has checked is that of this cursor's next record.
@@ -61,11 +61,11 @@ impl Cursor {
 
     /// Checks the next record against the history, and steps past it. Its checksums must be verified.
     #[inline]
-    pub(crate) fn accept(&mut self, header: &Header, record: AnyRecord) -> Result<AnyRecord, Flaw> {
+    pub(crate) fn accept(&mut self, header: &Header, record: Record) -> Result<Record, Flaw> {
         let start = self.next_start();
         let expected = self.history.epoch_at(start).filter(|epoch| epoch.start == start);
         let recorded = match &record {
-            AnyRecord::V1(Record::EpochStart(recorded, ..)) => Some(recorded),
+            Record::EpochStart(recorded, ..) => Some(recorded),
             _ => None,
         };
         if expected != recorded

@@ -25,7 +25,6 @@ static WATCHES: Mutex<BTreeMap<PathBuf, Weak<Expected>>> = Mutex::new(BTreeMap::
 /// A file that the node depends on is no longer at its path.
 #[derive(Debug, Error)]
 #[error("{} was deleted, moved or replaced while in use", file.display())]
-#[non_exhaustive]
 pub struct FileLost {
     /// The file's path.
     pub file: PathBuf,

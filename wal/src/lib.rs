@@ -72,28 +72,18 @@ mod space;
 mod data_dir;
 
 // Background upkeep.
-mod upkeep;
+pub mod upkeep;
 mod checkpointer;
 mod scrub;
 mod pace;
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::copy::fit_copy_to_quota;
-    pub use crate::data_dir::absence::{absence, can_store_absence, set_absence};
-    pub use crate::data_dir::doubt::doubt_limit;
-    pub use crate::data_dir::moved::{is_copied, replace_members};
-    pub use crate::data_dir::read_only::{LogEnd, ReadOnlyDir};
-    pub use crate::data_dir::stored_mode::{StoredMode, reset_for_new_cluster, restored_mode};
-    pub use crate::upkeep::{Job, Outcome, Schedule, StopSignal, Workers, plan};
-}
 
 pub use append::Appender;
 pub use bounded::RecoveredState;
 pub use copy::LogCopy;
 pub use cow::CopyOnWrite;
 pub use data_dir::DataDir;
+pub use data_dir::read_only::{LogEnd, ReadOnlyDir};
+pub use data_dir::stored_mode::StoredMode;
 pub use dir_watch::{DirWatch, FileLost};
 pub use direct::turn_direct_io_off;
 pub use durable::{flushing_is_off, turn_flushing_off};
@@ -108,7 +98,7 @@ pub use range_verifier::RangeVerifier;
 pub use reader::LogReader;
 pub use receive::{Received, Receiver};
 pub use recent::RecentLog;
-pub use record::{AnyRecord, AnyRecordInfo, HEADER_BYTES, Kind, Prepared, Record, RecordInfo, now_ms};
+pub use record::{HEADER_BYTES, Kind, Prepared, Record, RecordInfo, now_ms};
 pub use recover::{Report, Torn, check_log};
 pub use recovered::{LogState, Recovered};
 pub use ring::{Ring, Words};

@@ -18,7 +18,6 @@ type Boundary = (Lsn, Option<u64>);
 
 /// Remembers record boundaries, so that repeating or continuing the previous range needs no search.
 #[derive(Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct RangeVerifier {
     /// The last record boundary at or before the previous range's start, and the same for its end.
     known: [Boundary; 2],

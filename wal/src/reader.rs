@@ -6,8 +6,8 @@ use uuid::Uuid;
 use crate::cursor::Cursor;
 use crate::error::Flaw;
 use crate::record::{
-    AnyRecord, AnyRecordInfo, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, WORD_BYTES,
-    body_words, without_receipt,
+    EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, WORD_BYTES, body_words,
+    without_receipt,
 };
 
 /// Reads and verifies a log record by record, from a given position.
@@ -57,12 +57,12 @@ impl LogReader {
 
     /// The next record, or `None` if it has not been pushed completely. An error says why the bytes are not
     /// the log's next record. It omits receipts.
-    pub fn next_record(&mut self) -> Result<Option<(AnyRecordInfo, AnyRecord)>, Flaw> {
+    pub fn next_record(&mut self) -> Result<Option<(RecordInfo, Record)>, Flaw> {
         Ok(self.next_with_receipt()?.map(without_receipt))
     }
 
     /// Like [`LogReader::next_record`], for a reader that rebuilds a node's state.
-    pub fn next_with_receipt(&mut self) -> Result<Option<(AnyRecordInfo, AnyRecord)>, Flaw> {
+    pub fn next_with_receipt(&mut self) -> Result<Option<(RecordInfo, Record)>, Flaw> {
         let Some(header) = self.next_header()? else { return Ok(None) };
         let rest = &self.words[self.read + HEADER_WORDS..];
         let Some(body) = rest.get(..body_words(header.body_bytes)) else { return Ok(None) };

@@ -4,17 +4,14 @@ use headwater_protocol::{Epoch, History, LastRecord, Lsn};
 
 use crate::cursor::Cursor;
 use crate::error::{Flaw, Unverified};
-use crate::record::{
-    AnyRecord, AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, body_words,
-    record_bytes,
-};
+use crate::record::{HEADER_BYTES, HEADER_WORDS, Header, Record, RecordInfo, body_words, record_bytes};
 use crate::ring::{RingMemory, Words};
 
 /// A record that was received and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Received<R = Record> {
+pub struct Received {
     /// Its contents.
-    pub record: R,
+    pub record: Record,
     /// Its start.
     pub start: Lsn,
     /// Its end, which is its LSN.
@@ -27,15 +24,8 @@ pub struct Received<R = Record> {
     pub time_ms: u64,
 }
 
-impl From<Received> for Received<AnyRecord> {
-    fn from(received: Received) -> Received<AnyRecord> {
-        let Received { record, start, end, epoch, chain, time_ms } = received;
-        Received { record: AnyRecord::V1(record), start, end, epoch, chain, time_ms }
-    }
-}
-
-impl<R> Received<R> {
-    pub(crate) fn new(record: R, info: &AnyRecordInfo) -> Received<R> {
+impl Received {
+    pub(crate) fn new(record: Record, info: &RecordInfo) -> Received {
         let RecordInfo { start, end, epoch, chain, time_ms, .. } = *info;
         Received { record, start, end, epoch, chain, time_ms }
     }
@@ -85,7 +75,7 @@ impl Receiver {
     ///
     /// [`Unverified`] means that the bytes below `tail` are torn, stale, overwritten or from another epoch.
     /// Nothing was consumed: retry later, or have the log shipped again from [`Receiver::received`].
-    pub fn receive(&mut self, tail: Lsn) -> Result<Option<Received<AnyRecord>>, Unverified> {
+    pub fn receive(&mut self, tail: Lsn) -> Result<Option<Received>, Unverified> {
         let Some(header) = self.read_header(tail)? else { return Ok(None) };
         self.read_body(&header, tail)
     }
@@ -103,11 +93,7 @@ impl Receiver {
 
     /// Copies and verifies the body for a result of [`Receiver::read_header`], and consumes the record.
     #[inline(always)]
-    pub(crate) fn read_body(
-        &mut self,
-        header: &Header,
-        tail: Lsn,
-    ) -> Result<Option<Received<AnyRecord>>, Unverified> {
+    pub(crate) fn read_body(&mut self, header: &Header, tail: Lsn) -> Result<Option<Received>, Unverified> {
         let start = self.cursor.next_start();
         let unverified = |what| Unverified { at: start, what };
         if record_bytes(header.body_bytes) > self.memory.bytes() {

@@ -29,7 +29,6 @@ const RENEWAL_DIVISOR: u64 = 8;
 
 /// The recent log of one role.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct RecentLog {
     state: Mutex<State>,
     /// The LSN from which [`RecentLog::applied`] has something to do.

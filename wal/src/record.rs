@@ -35,15 +35,15 @@
 //! would be lost with the RW.
 
 mod commit;
-mod any;
+mod decoded;
 mod notice;
 mod receipt;
 
 use std::cell::Cell;
+use std::num::NonZeroU32;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use headwater_protocol::internal::{stored_lease, with_stored_lease};
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_protocol::{Epoch, EpochStart, Lsn, Seqno, ShardName, formats};
 use headwater_shard_log::{Change, Step};
@@ -51,8 +51,8 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::error::Flaw;
-pub(crate) use any::{AnyKind, without_receipt};
-pub use any::{AnyRecord, AnyRecordInfo};
+pub use decoded::Record;
+pub(crate) use decoded::without_receipt;
 
 /// All positions and lengths in the log are multiples of this.
 pub(crate) const WORD_BYTES: usize = size_of::<u64>();
@@ -88,6 +88,16 @@ pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
+/// The word that records and checkpoints store: the epoch's lease in the lower half, and its id or 0 in the upper half.
+pub(crate) fn stored_lease(start: &EpochStart) -> u64 {
+    u64::from(start.id.map_or(0, NonZeroU32::get)) << u32::BITS | u64::from(start.lease_ms)
+}
+
+/// Sets an epoch's lease and id from a result of [`stored_lease`].
+pub(crate) fn with_stored_lease(start: EpochStart, word: u64) -> EpochStart {
+    EpochStart { lease_ms: word as u32, id: NonZeroU32::new((word >> u32::BITS) as u32), ..start }
+}
+
 pub(crate) const fn body_words(body_bytes: usize) -> usize {
     body_bytes.div_ceil(WORD_BYTES)
 }
@@ -109,35 +119,37 @@ pub enum Kind {
     EpochStart = 3,
     /// The log was closed gracefully.
     Close = 4,
+    /// An atomic commit, a write with a receipt, or a notice.
+    Commit = 6,
+    /// A log format begins.
+    Format = 7,
 }
 
 impl Kind {
     fn from_code(code: u8) -> Option<Kind> {
-        [Kind::Append, Kind::Truncate, Kind::EpochStart, Kind::Close]
+        [Kind::Append, Kind::Truncate, Kind::EpochStart, Kind::Close, Kind::Commit, Kind::Format]
             .into_iter()
             .find(|kind| *kind as u8 == code)
     }
 }
 
 /// Whether the body of a record of this kind can have these lengths.
-fn allows(kind: AnyKind, body_bytes: usize, name_bytes: usize) -> bool {
+fn allows(kind: Kind, body_bytes: usize, name_bytes: usize) -> bool {
     let named = (1..=SHARD_NAME_BYTES_MAX).contains(&name_bytes);
     match kind {
-        AnyKind::V1(Kind::Append) => {
-            named && (WORD_BYTES + name_bytes..=APPEND_BYTES_MAX).contains(&body_bytes)
-        }
-        AnyKind::V1(Kind::Truncate) => named && body_bytes == WORD_BYTES + name_bytes,
-        AnyKind::V1(Kind::EpochStart) => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
-        AnyKind::V1(Kind::Close) => name_bytes == 0 && body_bytes == 0,
-        AnyKind::Format => name_bytes == 0 && body_bytes == WORD_BYTES,
-        AnyKind::Commit => name_bytes == 0 && (1..=BODY_BYTES_MAX).contains(&body_bytes),
+        Kind::Append => named && (WORD_BYTES + name_bytes..=APPEND_BYTES_MAX).contains(&body_bytes),
+        Kind::Truncate => named && body_bytes == WORD_BYTES + name_bytes,
+        Kind::EpochStart => name_bytes == 0 && body_bytes == EPOCH_START_BYTES,
+        Kind::Close => name_bytes == 0 && body_bytes == 0,
+        Kind::Format => name_bytes == 0 && body_bytes == WORD_BYTES,
+        Kind::Commit => name_bytes == 0 && (1..=BODY_BYTES_MAX).contains(&body_bytes),
     }
 }
 
 /// A record whose body is encoded and hashed, but not yet linked into the chain.
 #[derive(Debug)]
 pub struct Prepared {
-    kind: AnyKind,
+    kind: Kind,
     name_bytes: usize,
     body_bytes: usize,
     body_hash: u64,
@@ -189,7 +201,7 @@ impl Prepared {
         let body_bytes = commit::bytes(steps);
         let mut body = vec![0; body_words(body_bytes)];
         commit::encode(steps, bytemuck::cast_slice_mut(&mut body));
-        Prepared::of(AnyKind::Commit, 0, body_bytes, body)
+        Prepared::of(Kind::Commit, 0, body_bytes, body)
     }
 
     pub(crate) fn epoch_start(start: &EpochStart, cluster_id: Uuid, ring_bytes: u64) -> Prepared {
@@ -206,7 +218,7 @@ impl Prepared {
             node_low,
             node_high,
         ];
-        Prepared::of(AnyKind::V1(Kind::EpochStart), 0, EPOCH_START_BYTES, body)
+        Prepared::of(Kind::EpochStart, 0, EPOCH_START_BYTES, body)
     }
 
     /// Encodes the record that starts log format 3.
@@ -220,15 +232,15 @@ impl Prepared {
             (formats::ENTRY_META..=formats::NEWEST).contains(&format),
             "no record starts format {format}"
         );
-        Prepared::of(AnyKind::Format, 0, WORD_BYTES, vec![format.into()])
+        Prepared::of(Kind::Format, 0, WORD_BYTES, vec![format.into()])
     }
 
-    pub(crate) fn kind(&self) -> AnyKind {
+    pub(crate) fn kind(&self) -> Kind {
         self.kind
     }
 
     pub(crate) fn close() -> Prepared {
-        Prepared::of(AnyKind::V1(Kind::Close), 0, 0, Vec::new())
+        Prepared::of(Kind::Close, 0, 0, Vec::new())
     }
 
     fn named(kind: Kind, seqno: Seqno, shard: &ShardName, data: &[u8]) -> Prepared {
@@ -240,10 +252,10 @@ impl Prepared {
             bytemuck::cast_slice_mut(&mut body[1..])[..name.len() + data.len()].split_at_mut(name.len());
         name_part.copy_from_slice(name);
         data_part.copy_from_slice(data);
-        Prepared::of(AnyKind::V1(kind), name.len(), body_bytes, body)
+        Prepared::of(kind, name.len(), body_bytes, body)
     }
 
-    fn of(kind: AnyKind, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
+    fn of(kind: Kind, name_bytes: usize, body_bytes: usize, body: Vec<u64>) -> Prepared {
         debug_assert!(
             allows(kind, body_bytes, name_bytes),
             "{kind:?} of {body_bytes} bytes, name {name_bytes}"
@@ -298,7 +310,7 @@ fn chain_after(words: &[u64; HEADER_WORDS], previous_chain: u64) -> u64 {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
-    pub(crate) kind: AnyKind,
+    pub(crate) kind: Kind,
     pub(crate) body_bytes: usize,
     pub(crate) name_bytes: usize,
     pub(crate) lsn: Lsn,
@@ -312,7 +324,7 @@ pub(crate) struct Header {
 impl Header {
     pub(crate) fn encode(&self) -> [u64; HEADER_WORDS] {
         let mut words = [0; HEADER_WORDS];
-        let kind = self.kind.code();
+        let kind = self.kind as u8;
         words[LENGTHS] = self.body_bytes as u64 | u64::from(kind) << 32 | (self.name_bytes as u64) << 48;
         words[LSN] = self.lsn.get();
         words[EPOCH] = self.epoch.get();
@@ -332,7 +344,7 @@ impl Header {
         let [b0, b1, b2, b3, kind, zero, n0, n1] = words[LENGTHS].to_le_bytes();
         let body_bytes = u32::from_le_bytes([b0, b1, b2, b3]) as usize;
         let name_bytes = usize::from(u16::from_le_bytes([n0, n1]));
-        let kind = AnyKind::from_code(kind).ok_or(Flaw::Kind(kind))?;
+        let kind = Kind::from_code(kind).ok_or(Flaw::Kind(kind))?;
         if zero != 0 {
             return Err(Flaw::NotZero);
         }
@@ -381,32 +393,20 @@ impl Header {
 
     /// Verifies and decodes the body. Entry data is copied into an allocation of its exact size.
     #[inline]
-    pub(crate) fn any_record(&self, body: &[u64]) -> Result<AnyRecord, Flaw> {
+    pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
         self.verify(body)?;
         self.decode_body(body)
     }
 
-    /// Like [`Header::any_record`], for a body that has passed [`Header::verify`].
+    /// Like [`Header::record`], for a body that has passed [`Header::verify`].
     #[inline]
-    pub(crate) fn decode_body(&self, body: &[u64]) -> Result<AnyRecord, Flaw> {
+    pub(crate) fn decode_body(&self, body: &[u64]) -> Result<Record, Flaw> {
         let bytes = &bytemuck::cast_slice(body)[..self.body_bytes];
         match self.kind {
-            AnyKind::V1(kind) => self.decode_v1(kind, body, bytes).map(AnyRecord::V1),
-            AnyKind::Commit => receipt::decode(bytes, self.info().start).ok_or(Flaw::Content),
-            AnyKind::Format if body == [u64::from(formats::ENTRY_META)] => Ok(AnyRecord::Format),
-            AnyKind::Format if body == [u64::from(formats::EPOCH_IDS)] => Ok(AnyRecord::Format4),
-            AnyKind::Format => Err(Flaw::Content),
-        }
-    }
-
-    /// Like [`Header::any_record`], for a record of format 1.
-    pub(crate) fn record(&self, body: &[u64]) -> Result<Record, Flaw> {
-        let kind = self.kind.v1().ok_or(Flaw::Kind(self.kind.code()))?;
-        self.decode_v1(kind, body, self.verify(body)?)
-    }
-
-    fn decode_v1(&self, kind: Kind, body: &[u64], bytes: &[u8]) -> Result<Record, Flaw> {
-        match kind {
+            Kind::Commit => receipt::decode(bytes, self.info().start).ok_or(Flaw::Content),
+            Kind::Format if body == [u64::from(formats::ENTRY_META)] => Ok(Record::Format),
+            Kind::Format if body == [u64::from(formats::EPOCH_IDS)] => Ok(Record::Format4),
+            Kind::Format => Err(Flaw::Content),
             Kind::Close => Ok(Record::Close),
             Kind::EpochStart => {
                 let body: &[u64; EPOCH_START_WORDS] = body.try_into().map_err(|_| Flaw::Content)?;
@@ -428,6 +428,7 @@ impl Header {
                     previous_chain,
                     lease_ms: 0,
                     node: Uuid::from_bytes(bytemuck::cast([node_low, node_high])),
+                    id: None,
                 };
                 let cluster_id = Uuid::from_bytes(bytemuck::cast([id_low, id_high]));
                 Ok(Record::EpochStart(with_stored_lease(start, lease), cluster_id, ring_bytes))
@@ -436,7 +437,7 @@ impl Header {
                 let (name, data) = bytes[WORD_BYTES..].split_at(self.name_bytes);
                 let seqno = Seqno::new(body[0]).map_err(|_| Flaw::Content)?;
                 let shard = ShardName::from_bytes(name).map_err(|_| Flaw::Content)?;
-                Ok(Record::Change(if kind == Kind::Append {
+                Ok(Record::Change(if self.kind == Kind::Append {
                     Change::Append { shard, seqno, data: Bytes::copy_from_slice(data) }
                 } else {
                     Change::Truncate { shard, cut: seqno }
@@ -445,9 +446,9 @@ impl Header {
         }
     }
 
-    pub(crate) fn info(&self) -> AnyRecordInfo {
+    pub(crate) fn info(&self) -> RecordInfo {
         RecordInfo {
-            kind: self.kind.v1(),
+            kind: self.kind,
             start: Lsn::new(self.lsn.get() - record_bytes(self.body_bytes)),
             end: self.lsn,
             epoch: self.epoch,
@@ -458,23 +459,11 @@ impl Header {
     }
 }
 
-/// A record, read back and verified.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Record {
-    /// A change of a shard.
-    Change(Change),
-    /// An epoch starts. Also holds the cluster id and the RW's ring buffer size, which bounds how far the
-    /// epoch's log can extend past the flushed LSN (E2).
-    EpochStart(EpochStart, Uuid, u64),
-    /// The log was closed gracefully.
-    Close,
-}
-
 /// A record's position and header fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordInfo<K = Kind> {
+pub struct RecordInfo {
     /// Its kind.
-    pub kind: K,
+    pub kind: Kind,
     /// Its start.
     pub start: Lsn,
     /// Its end, which is its LSN.

@@ -26,15 +26,13 @@ use crate::checkpoint::{self, Metadata};
 use crate::cursor::Cursor;
 use crate::error::{Corruption, FileError, Flaw, OpenError};
 use crate::identity::LogIdentity;
-use crate::marker;
 use crate::node_file::read_node_id;
 use crate::record::{
-    AnyRecord, AnyRecordInfo, BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind,
-    Record, WORD_BYTES, without_receipt,
+    BODY_BYTES_MAX, EPOCH_START_BYTES, HEADER_BYTES, HEADER_WORDS, Header, Kind, Record, RecordInfo,
+    WORD_BYTES, body_words, record_bytes, without_receipt,
 };
-use crate::record::{body_words, record_bytes};
 use crate::segment::{self, Layout, SegmentFile, remove_if_exists};
-use crate::sentinel;
+use crate::{marker, sentinel};
 pub(crate) use end::Doubt;
 use verified::Verified;
 
@@ -88,7 +86,7 @@ pub struct Torn {
 /// preceding records.
 pub fn check_log(
     dir: &Path,
-    mut visit: impl FnMut(&Path, u64, &AnyRecordInfo, &AnyRecord),
+    mut visit: impl FnMut(&Path, u64, &RecordInfo, &Record),
 ) -> Result<Report, OpenError> {
     walk_all(dir, &mut |file, offset, info, record| {
         visit(file, offset, &info, &record);
@@ -98,7 +96,7 @@ pub fn check_log(
 
 pub(crate) fn walk_all(
     dir: &Path,
-    visit: &mut impl FnMut(&Path, u64, AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
+    visit: &mut impl FnMut(&Path, u64, RecordInfo, Record) -> Result<(), OpenError>,
 ) -> Result<Report, OpenError> {
     let is_from_zero = segment::list(dir)?.first().is_some_and(|file| file.header.first == Lsn::ZERO);
     // Check as much log as possible: from LSN 0 if that segment exists, or else from the oldest checkpoint.
@@ -336,7 +334,7 @@ impl LogFiles {
     /// Verifies the records in order, and passes each to `visit`. Stops at its first error.
     pub(crate) fn walk(
         &self,
-        visit: &mut dyn FnMut(AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
+        visit: &mut dyn FnMut(RecordInfo, Record) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
         let cursor = Cursor::new(self.history.clone(), self.origin.lsn, self.origin.chain);
         Verified::read_ahead(self, cursor.clone(), |verified| self.walk_from(cursor, verified, visit))
@@ -346,7 +344,7 @@ impl LogFiles {
         &self,
         mut cursor: Cursor,
         mut verified: Verified,
-        visit: &mut dyn FnMut(AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
+        visit: &mut dyn FnMut(RecordInfo, Record) -> Result<(), OpenError>,
     ) -> Result<Report, OpenError> {
         let mut window = Window { layout: &self.layout, begin: Lsn::ZERO, words: Vec::new() };
         let (mut records, mut bytes, mut flushed, mut closed) = (0, 0, self.origin.lsn, false);
@@ -365,7 +363,7 @@ impl LogFiles {
                     records += 1;
                     bytes += info.end.since(info.start);
                     flushed = info.flushed;
-                    closed = info.kind == Some(Kind::Close);
+                    closed = info.kind == Kind::Close;
                     visit(info, record)?;
                 }
                 Err(_) if self.epochs.is_empty() => break None,
@@ -500,7 +498,7 @@ impl Window<'_> {
         &mut self,
         cursor: &mut Cursor,
         limit: Lsn,
-    ) -> Result<Result<(AnyRecordInfo, AnyRecord), Flaw>, FileError> {
+    ) -> Result<Result<(RecordInfo, Record), Flaw>, FileError> {
         let start = cursor.next_start();
         if limit.since(start) < HEADER_BYTES as u64 {
             return Ok(Err(Flaw::PastEnd));

@@ -11,7 +11,7 @@ use crate::data_dir::DataDir;
 use crate::error::{FileError, OpenError};
 use crate::identity::LogIdentity;
 use crate::receive::Received;
-use crate::record::{AnyRecord, Record};
+use crate::record::Record;
 use crate::recover::{Doubt, LogFiles};
 use crate::segment::{self, Layout};
 
@@ -23,14 +23,14 @@ const BATCH_BYTES: u64 = 256 << 10;
 ///
 /// - `tail` covers the log from `applied` to `end` without a gap.
 #[derive(Debug)]
-pub struct Recovered<R = Record> {
+pub struct Recovered {
     /// The log's identity.
     pub identity: LogIdentity,
     /// The last replayed record. A later record proves that the log was durable up to it (S3).
     pub applied: LastRecord,
     /// The records after `applied`. They may include acknowledged writes, or records that the RW lost. A node
     /// that becomes the RW keeps them (E4); an RO asks its RW.
-    pub tail: VecDeque<Received<R>>,
+    pub tail: VecDeque<Received>,
     /// The log's last record.
     pub end: LastRecord,
     /// The size and LSN of the largest record, which an RW's ring buffer must be able to hold.
@@ -51,7 +51,7 @@ pub struct LogState {
     pub published: Lsn,
 }
 
-impl<R> Recovered<R> {
+impl Recovered {
     /// Fails with [`OpenError::RingBytes`] if the log has a record larger than a ring buffer of this size.
     pub fn fits(&self, ring_bytes: u64) -> Result<(), OpenError> {
         let (record_bytes, lsn) = self.largest;
@@ -85,21 +85,20 @@ impl DataDir {
         &self,
         cluster: &str,
         origin: Option<&Metadata>,
-        replay: &mut dyn FnMut(AnyRecord, Lsn) -> Result<(), String>,
-    ) -> Result<Option<Recovered<AnyRecord>>, OpenError> {
-        self.recover_as(cluster, origin, Ok, |batch| {
+        replay: &mut dyn FnMut(Record, Lsn) -> Result<(), String>,
+    ) -> Result<Option<Recovered>, OpenError> {
+        self.recover_batches(cluster, origin, |batch| {
             replay_each(batch, |record, lsn, _| replay(record.into_plain(), lsn))
         })
     }
 
     /// Like [`DataDir::recover_log`], but passes the committed records to `replay` in batches, which it must empty.
-    pub(crate) fn recover_as<R>(
+    pub(crate) fn recover_batches(
         &self,
         cluster: &str,
         origin: Option<&Metadata>,
-        convert: impl Fn(AnyRecord) -> Result<R, OpenError>,
-        mut replay: impl FnMut(&mut Vec<Received<R>>) -> Result<(), OpenError>,
-    ) -> Result<Option<Recovered<R>>, OpenError> {
+        mut replay: impl FnMut(&mut Vec<Received>) -> Result<(), OpenError>,
+    ) -> Result<Option<Recovered>, OpenError> {
         let Some(found) = LogFiles::read(self.path(), origin)? else {
             return self.raise_doubt(Epoch::NONE, Doubt::unlimited("it is missing")).map(|()| None);
         };
@@ -109,13 +108,13 @@ impl DataDir {
         }
         segment::remove_temp_files(self.path())?;
         let mut applied = found.origin;
-        let mut tail = VecDeque::<Received<R>>::new();
+        let mut tail = VecDeque::<Received>::new();
         let mut largest = (0, Lsn::ZERO);
         let mut batch = Vec::new();
         let committed = self.known_committed()?;
         let report = found.walk(&mut |info, record| {
             largest = largest.max((info.end.since(info.start), info.end));
-            tail.push_back(Received::new(convert(record)?, &info));
+            tail.push_back(Received::new(record, &info));
             while let Some(received) =
                 tail.pop_front_if(|received| received.end <= info.flushed.max(committed))
             {
@@ -149,9 +148,9 @@ impl DataDir {
 }
 
 /// Replays each record with its LSN and time, up to the first error. The batch is empty afterwards in any case.
-pub(crate) fn replay_each<R>(
-    batch: &mut Vec<Received<R>>,
-    mut replay: impl FnMut(R, Lsn, u64) -> Result<(), String>,
+pub(crate) fn replay_each(
+    batch: &mut Vec<Received>,
+    mut replay: impl FnMut(Record, Lsn, u64) -> Result<(), String>,
 ) -> Result<(), OpenError> {
     batch.drain(..).try_for_each(|Received { record, end: lsn, time_ms, .. }| {
         replay(record, lsn, time_ms).map_err(|what| OpenError::Replay { lsn, what })

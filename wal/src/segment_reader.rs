@@ -10,7 +10,6 @@ use crate::wal::Wal;
 
 /// A range of the log within one segment file.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct SegmentRange<'a> {
     /// The segment, open for reading.
     pub file: &'a File,

@@ -23,7 +23,7 @@ use crate::error::{FileError, OpenError, ReadError};
 use crate::flush::BatchWriter;
 use crate::identity::LogIdentity;
 use crate::marker;
-use crate::record::{AnyRecordInfo, HEADER_BYTES, HEADER_WORDS, Header, Prepared, WORD_BYTES, body_words};
+use crate::record::{HEADER_BYTES, HEADER_WORDS, Header, Prepared, RecordInfo, WORD_BYTES, body_words};
 use crate::recovered::LogState;
 use crate::ring::{Ring, Words};
 use crate::segment::{Layout, SegmentHeader, valid_segment_bytes};
@@ -234,10 +234,10 @@ impl Wal {
             },
             previous_end: end.lsn,
             previous_chain: end.chain,
-            lease_ms: u32::try_from(options.lease.as_millis()).unwrap_or(u32::MAX).into(),
+            lease_ms: u32::try_from(options.lease.as_millis()).unwrap_or(u32::MAX),
             node: dir.node(),
-        }
-        .with_id(id);
+            id,
+        };
         // E3: the wait precedes the epoch-start record. After a crash during the wait, the log still ends in the
         // previous epoch, so the next process waits for the same lease again.
         if let Some(before) = history.current() {
@@ -461,7 +461,7 @@ impl Wal {
     /// The handshake compares it with the RO's record (E1).
     ///
     /// Fails with [`ReadError::NotARecord`] if no record begins there, and otherwise as [`Wal::read`].
-    pub fn record_info(&self, start: Lsn) -> Result<AnyRecordInfo, ReadError> {
+    pub fn record_info(&self, start: Lsn) -> Result<RecordInfo, ReadError> {
         let not_a_record = |what| ReadError::NotARecord { at: start, what };
         let mut words = [0; HEADER_WORDS];
         self.read_appended(start, &mut words)?;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_client::internal::{add_entry, begin};
 use headwater_client::{
     self as rust, Bytes, Cas, CommitMode, FeedStart, Lsn, Options, RetentionPolicy, Seqno, ShardName,
 };
@@ -293,10 +292,7 @@ impl BaseClient {
 
     /// Adds an entry after the head, or at 0 in a new shard.
     fn append<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
-        self.write(
-            py,
-            |client| async move { Ok(add_entry(&client, &shard.0, Action::Append(data.0)).await?) },
-        )
+        self.write(py, |client| async move { Ok(client.add_entry(&shard.0, Action::Append(data.0)).await?) })
     }
 
     /// Appends at most once for this producer and sequence number, so it is safe to repeat after any error.
@@ -318,19 +314,19 @@ impl BaseClient {
 
     /// Like `append`, but also recreates a deleted shard.
     fn put<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok(add_entry(&client, &shard.0, Action::Put(data.0)).await?) })
+        self.write(py, |client| async move { Ok(client.add_entry(&shard.0, Action::Put(data.0)).await?) })
     }
 
     /// Creates a shard with its first entry at `seqno`.
     fn begin<'py>(&self, py: Python<'py>, shard: Name, seqno: Arg<Seqno>, data: Data) -> Object<'py> {
-        self.write(py, |client| async move { Ok(begin(&client, &shard.0, seqno.0, data.0).await?) })
+        self.write(py, |client| async move { Ok(client.begin_entry(&shard.0, seqno.0, data.0).await?) })
     }
 
     /// Reuses the name of a deleted shard, at the seqno after its last head.
     fn recreate<'py>(&self, py: Python<'py>, shard: Name, data: Data) -> Object<'py> {
         self.write(
             py,
-            |client| async move { Ok(add_entry(&client, &shard.0, Action::Recreate(data.0)).await?) },
+            |client| async move { Ok(client.add_entry(&shard.0, Action::Recreate(data.0)).await?) },
         )
     }
 

@@ -5,9 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use headwater_client::internal::read_timeout;
-use headwater_client::view_internal::{self, Local, Update};
-use headwater_client::{FeedPosition, HeadMap, ShardName, View, ViewGuard};
+use headwater_client::{FeedPosition, HeadMap, Local, ShardName, Update, View, ViewGuard};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use tokio::sync::mpsc;
@@ -51,7 +49,7 @@ impl<S: Send + Sync + 'static> Handle<S> {
     }
 
     fn close(&self) {
-        self.view.take().iter().for_each(view_internal::stop);
+        self.view.take().iter().for_each(|view| view.stop());
     }
 }
 
@@ -85,10 +83,9 @@ impl RawView {
         skips_gaps: bool,
     ) -> Result<RawView, Failure> {
         let local = local_barrier(&backend, &prefix).await?;
-        let (view, receiver) =
-            view_internal::start(&backend.client, &prefix, (), position, skips_gaps, local)?;
+        let (view, receiver) = backend.client.start_view(&prefix, (), position, skips_gaps, local)?;
         let updates = Arc::new(Resource::new(runner.process, Updates { receiver, current: None }));
-        let drained = Resource::new(runner.process, Box::pin(view_internal::drained(&view)) as _);
+        let drained = Resource::new(runner.process, Box::pin(view.drained()) as _);
         Ok(RawView { handle: Handle::new(runner, view), updates, drained })
     }
 }
@@ -97,13 +94,13 @@ impl RawView {
 impl RawView {
     /// The longest that a read waits, in seconds.
     fn timeout(&self) -> PyResult<f64> {
-        Ok(read_timeout(&self.handle.get()?).as_secs_f64())
+        Ok(self.handle.get()?.read_timeout().as_secs_f64())
     }
 
     /// Waits until it has caught up.
     fn opened<'py>(&self, py: Python<'py>) -> Object<'py> {
         let view = self.handle.get()?;
-        self.handle.runner.run(py, Kind::Remote, async move { Ok(view_internal::opened(&view).await?) })
+        self.handle.runner.run(py, Kind::Remote, async move { Ok(view.opened().await?) })
     }
 
     /// Waits until the state meets the level, and returns a `Guard`.
@@ -177,7 +174,7 @@ impl RawHeadMap {
         prefix: String,
     ) -> Result<RawHeadMap, Failure> {
         let local = local_barrier(&backend, &prefix).await?;
-        let view = view_internal::head_map(&backend.client, &prefix, local).await?;
+        let view = backend.client.head_map_with(&prefix, local).await?;
         Ok(RawHeadMap { handle: Handle::new(runner, view), prefix })
     }
 }

@@ -28,7 +28,9 @@ impl Client {
         self.add_entry(shard, Action::Recreate(data)).await.map(|done| (done.seqno, done.lsn))
     }
 
-    pub(crate) async fn add_entry(&self, shard: &ShardName, action: Action) -> Result<Appended, ClientError> {
+    /// Like [`Client::append`], [`Client::put`] or [`Client::recreate`]. It also tells whether the write is a repetition.
+    #[doc(hidden)]
+    pub async fn add_entry(&self, shard: &ShardName, action: Action) -> Result<Appended, ClientError> {
         if let (Outcome::Committed { lsn, effects }, repeated) =
             self.write_shard(&ShardWrite::new(shard, action)).await?
             && let [Effect::Appended(seqno)] = effects[..]

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headwater_protocol::internal::Hop;
+use headwater_protocol::forwarding::Hop;
 use headwater_protocol::status::{NodeReport, Role};
 use headwater_protocol::{Epoch, Lsn, formats, v2};
 use headwater_security::Identity;

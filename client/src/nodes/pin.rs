@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use headwater_protocol::internal::is_unknown_address;
+use headwater_protocol::replication::is_unknown_address;
 use headwater_protocol::status::NodeReport;
 use headwater_protocol::{Error, Lsn};
 use parking_lot::Mutex;

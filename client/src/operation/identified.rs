@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use headwater_protocol::Lsn;
-use headwater_protocol::internal::{Author, Hop, WriteAttempt};
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::forwarding::{Author, Hop};
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::v2::{self, Request, RequestFrame, Response};
 use tokio::time::Instant;
 

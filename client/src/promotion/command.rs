@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::PromotionAttempt;
 use headwater_failover::promotion::{Contention, Mode, RESTART_GRACE, Refusal, Request, Survey};
 use headwater_protocol::Epoch;
 use tokio::time::{Instant, sleep};

@@ -11,11 +11,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::ViewError;
 use super::changes::Changes;
 use super::heads::Heads;
-use super::internal::Local;
 use super::shared::{AnyState, Shared};
+use super::{Local, ViewError};
 use crate::watch::failover::{Failover, Resumable, applied};
 use crate::watch::subscription::{Received, Subscription};
 use crate::{Client, ClientError};

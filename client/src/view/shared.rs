@@ -9,9 +9,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::ViewError;
-use super::internal::Local;
 use super::progress::{Decision, Progress, Read};
+use super::{Local, ViewError};
 use crate::watch::subscription::SyncSender;
 use crate::{Client, ClientError, Consistency, Lsn};
 

@@ -35,8 +35,15 @@ mod tests {
 
     fn epoch((number, id): (u64, u32)) -> EpochStart {
         let (epoch, start, node) = (Epoch::new(number), Lsn::ZERO, Uuid::max());
-        EpochStart { epoch, start, previous_end: start, previous_chain: 0, lease_ms: 0, node }
-            .with_id(NonZeroU32::new(id))
+        EpochStart {
+            epoch,
+            start,
+            previous_end: start,
+            previous_chain: 0,
+            lease_ms: 0,
+            node,
+            id: NonZeroU32::new(id),
+        }
     }
 
     fn dir(number_and_id: (u64, u32)) -> EpochDir {

@@ -4,8 +4,7 @@
 //! listing is enough to read them, and a corrupt `history.json` does not affect them. Earlier releases ignore them.
 
 use headwater_protocol::{CommitMode, Epoch, History};
-use headwater_wal::OpenError;
-use headwater_wal::internal::StoredMode;
+use headwater_wal::{OpenError, StoredMode};
 use object_store::path::Path;
 
 use crate::contents::Contents;

@@ -22,7 +22,6 @@ use crate::{Archive, ArchiveError, blocking};
 
 /// A history file in an archive.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub struct ArchivedLayer {
     /// What it contains.
     pub name: LayerName,

@@ -55,16 +55,11 @@ pub use crate::error::ArchiveError;
 pub use crate::history::Log;
 pub use crate::layers::ArchivedLayer;
 pub use crate::prune::PrunePlan;
+pub use crate::restore::data_copy::{CopyListing, DataCopy};
+pub use crate::restore::request::{RestoreOutcome, RestoreRequest};
 pub use crate::restore::{Restored, Salvaged, Until};
 pub use crate::shared::Catalog;
 pub use crate::verify::{RestorableRange, Verification};
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::restore::data_copy::{CopyListing, DataCopy};
-    pub use crate::restore::request::{Outcome, Request};
-}
 
 /// One cluster's archive.
 #[derive(Clone, Debug)]

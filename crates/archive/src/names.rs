@@ -30,7 +30,7 @@ impl EpochDir {
     pub(crate) const DATA_DIR: EpochDir = EpochDir { epoch: Epoch::MAX, node: Uuid::max(), id: None };
 
     pub(crate) fn of(start: &EpochStart) -> EpochDir {
-        EpochDir { epoch: start.epoch, node: start.node, id: start.id() }
+        EpochDir { epoch: start.epoch, node: start.node, id: start.id }
     }
 
     pub(crate) fn parse(name: &str) -> Option<EpochDir> {

@@ -18,7 +18,6 @@ use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
 /// What [`Archive::prune`] deletes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct PrunePlan {
     /// The verified checkpoint that becomes the oldest one. If none is old enough, nothing is deleted.
     pub base: Option<Checkpoint>,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use headwater_protocol::{History, LastRecord};
 use headwater_wal::checkpoint::{Info, Metadata, layers_end};
-use headwater_wal::{AnyRecord, AnyRecordInfo, FileError, LogReader, OpenError, RecordInfo};
+use headwater_wal::{FileError, LogReader, OpenError, Record, RecordInfo};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tokio::runtime::Handle;
@@ -91,7 +91,7 @@ impl Archive {
         extents: &[Extent<'_>],
         last: &mut LastRecord,
         mut progress: impl FnMut(u64),
-        mut visit: impl FnMut(&AnyRecordInfo, AnyRecord) -> Result<ControlFlow<()>, ArchiveError>,
+        mut visit: impl FnMut(&RecordInfo, Record) -> Result<ControlFlow<()>, ArchiveError>,
     ) -> Result<ControlFlow<()>, ArchiveError> {
         let mut reader = LogReader::new(history.clone(), *last);
         let (mut ahead, mut downloads) = (extents.iter(), FuturesOrdered::new());

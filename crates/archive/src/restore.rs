@@ -12,13 +12,13 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::{AnyRecord, AnyRecordInfo, OpenError, checkpoint};
+use headwater_wal::{OpenError, Record, RecordInfo, checkpoint};
 use tracing::warn;
 use uuid::Uuid;
 
 use self::destination::{Destination, Point};
 use self::layers::Layers;
-use self::request::{Outcome, Request};
+use self::request::{RestoreOutcome, RestoreRequest};
 pub use self::salvage::Salvaged;
 use self::staging::Staging;
 use crate::contents::{Checkpoint, Contents, Extent};
@@ -110,16 +110,16 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<(Restored, Vec<String>), ArchiveError> {
-        let request = Request { offload_to, until, ..Request::new(dir) };
+        let request = RestoreRequest { offload_to, until, ..RestoreRequest::new(dir) };
         let data = request.restore_archive(self, progress).await?.log_warnings();
         Ok((data.restored, data.ambiguities))
     }
 
     async fn restore_completely(
         &self,
-        request: Request<'_>,
+        request: RestoreRequest<'_>,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Outcome, ArchiveError> {
+    ) -> Result<RestoreOutcome, ArchiveError> {
         let until = request.until;
         let job = Job::new(self, request).await?;
         let (mut layers, mut why) = (job.layers(false), ArchiveError::Nothing);
@@ -174,7 +174,7 @@ impl Archive {
 }
 
 impl<'a> Job<'a> {
-    async fn new(archive: &'a Archive, request: Request<'a>) -> Result<Job<'a>, ArchiveError> {
+    async fn new(archive: &'a Archive, request: RestoreRequest<'a>) -> Result<Job<'a>, ArchiveError> {
         let mut contents = archive.stable_contents().await?;
         let log = archive.salvage_log(&mut contents, warn_skipped).await?.ok_or(ArchiveError::Nothing)?;
         let to = Destination::open(request).await?;
@@ -241,7 +241,7 @@ impl<'a> Job<'a> {
             fetched += bytes;
             progress(fetched, total);
         };
-        let apply = |info: &AnyRecordInfo, record: AnyRecord| {
+        let apply = |info: &RecordInfo, record: Record| {
             if !target.includes(info.end, info.time_ms) {
                 return Ok(ControlFlow::Break(()));
             }
@@ -267,7 +267,7 @@ impl<'a> Job<'a> {
         layers: &Layers<'_>,
         is_cut_short: bool,
         progress: impl Fn(u64, u64),
-    ) -> Result<Outcome, ArchiveError> {
+    ) -> Result<RestoreOutcome, ArchiveError> {
         let history = &self.log.history;
         let had_layers = self.contents.layers.iter().any(|layer| layer.is_in(history))
             || self.contents.checkpoints_of(history).any(|checkpoint| checkpoint.layers_end > Lsn::ZERO);
@@ -285,7 +285,7 @@ impl<'a> Job<'a> {
         };
         let mut data = self.to.finish(staging, layers, point, progress).await?;
         data.ambiguities.clone_from(&self.doubts);
-        Ok(Outcome { data, commit, warnings })
+        Ok(RestoreOutcome { data, commit, warnings })
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use headwater_layer::{Cursor, LayerName};
 use headwater_protocol::{LastRecord, Lsn, Seqno};
-use headwater_wal::AnyRecordInfo;
+use headwater_wal::RecordInfo;
 
 /// What an object says about one record.
 #[derive(Clone, Debug)]
@@ -85,7 +85,7 @@ impl Samples {
     }
 
     /// Compares a verified record with the samples that end in it.
-    pub(crate) fn check_record(&mut self, record: &AnyRecordInfo) {
+    pub(crate) fn check_record(&mut self, record: &RecordInfo) {
         for (lsn, sample) in within(&self.samples, record.start, record.end) {
             let is_same = match sample.claim {
                 Claim::Entry { time_ms, .. } => time_ms == record.time_ms,

@@ -21,7 +21,6 @@ const JUMPS_MAX: usize = 100;
 
 /// The result of [`Archive::verify`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Verification {
     /// What can be restored, oldest first.
     pub ranges: Vec<RestorableRange>,
@@ -39,7 +38,6 @@ pub struct Verification {
 
 /// An interval in which every point can be restored. Both ends are included, and times are Unix ms.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-#[non_exhaustive]
 pub struct RestorableRange {
     /// The earliest LSN.
     pub from_lsn: Lsn,

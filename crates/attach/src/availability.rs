@@ -4,10 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_protocol::internal::RdmaFallback;
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::replication::{Transport, Welcome};
-use headwater_rdma::verbs::internal::{inventory, resolve_route, why_unusable_here};
-use headwater_rdma::verbs::{self, Inventory, Route};
+use headwater_rdma::verbs::{self, Inventory, Route, inventory, resolve_route, why_unusable_here};
 use headwater_rdma::{LinkError, shm};
 use thiserror::Error;
 

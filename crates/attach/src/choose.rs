@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::WithStandby;
 use headwater_protocol::regions::region;
+use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{Attach, ReplicationPosition, ToRw, Transport, Welcome};
 use headwater_rdma::{Link, Region};
 use headwater_security::Wire;

@@ -3,10 +3,9 @@
 use std::fmt;
 use std::io::ErrorKind;
 
-use headwater_protocol::internal::RdmaFallback;
-use headwater_rdma::internal::{ProofError, Stage};
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_rdma::verbs::Unavailable;
-use headwater_rdma::{CloseReason, LinkError};
+use headwater_rdma::{CloseReason, LinkError, ProofError, Stage};
 
 /// A fault of the fabric or its configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_protocol::Epoch;
 use headwater_protocol::formats::{FIRST, Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
-use headwater_protocol::internal::{Fabric, WithStandby};
+use headwater_protocol::replication::standby::{Fabric, WithStandby};
 use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
 use headwater_resolver::resolve_blocking;
 use headwater_security::{Identity, Wire, negotiate_blocking};

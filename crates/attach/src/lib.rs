@@ -18,18 +18,12 @@ mod standby;
 mod choose;
 mod embedded;
 
+pub use availability::Unavailable;
 pub use checkpoint::{Partial, describe_rw, discard, fetch_checkpoint};
-pub use choose::{Attached, Choice, PreferredTransport};
+pub use choose::{Attached, Choice, PreferredTransport, attach_to_rw, prove_preferred, transport_of};
 pub use embedded::request_copy;
 pub use error::AttachError;
+pub use fault::RdmaFault;
 pub use handshake::{dial, layout};
 pub use peer::Peer;
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::availability::Unavailable;
-    pub use crate::choose::{attach_to_rw, prove_preferred, transport_of};
-    pub use crate::fault::RdmaFault;
-    pub use crate::standby::{StandbyLink, Superseded, Trial};
-}
+pub use standby::{StandbyLink, Superseded, Trial};

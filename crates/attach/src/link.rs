@@ -6,12 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::{PROOF_REGION, WithStandby};
 use headwater_protocol::regions::{log, region};
+use headwater_protocol::replication::standby::{PROOF_REGION, WithStandby};
 use headwater_protocol::replication::{SILENT_LEASES, STEP_MAX, ToRw, Welcome};
-use headwater_rdma::internal::proof_export;
 use headwater_rdma::verbs::{self, Route, Side};
-use headwater_rdma::{Access, Export, Link, Region, RegionId, shm, tcp};
+use headwater_rdma::{Access, Export, Link, Region, RegionId, proof_export, shm, tcp};
 use headwater_security::Wire;
 use uuid::Uuid;
 

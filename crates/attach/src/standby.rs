@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::{PROOF_REGION, RdmaFallback, WithStandby};
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::regions::{BELL_WORDS, region};
+use headwater_protocol::replication::standby::{PROOF_REGION, WithStandby};
 use headwater_protocol::replication::{STEP_MAX, ToRw, Transport};
-use headwater_rdma::internal::{ProofError, Stage, prove};
-use headwater_rdma::{Link, Read};
+use headwater_rdma::{Link, ProofError, Read, Stage, prove};
 use headwater_security::Wire;
 
 use crate::availability::{Path, Unavailable, check_own_device, paths};

@@ -11,8 +11,8 @@ use headwater_harness::accidents::Recovery;
 use headwater_harness::application::Applications;
 use headwater_harness::files::copy_all;
 use headwater_harness::history::History;
-use headwater_harness::internal::{FaultTestbed, heal, heal_until_stable};
 use headwater_harness::load::Load;
+use headwater_harness::{FaultTestbed, heal, heal_until_stable};
 use headwater_protocol::{CommitMode, Consistency, Epoch};
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use headwater_harness::internal::{ClusterEvent, PersistentCluster};
+use headwater_harness::{ClusterEvent, PersistentCluster};
 use headwater_protocol::status::NodeReport;
 use headwater_settings::DEFAULT_PORT;
 use humantime::format_duration;
@@ -93,7 +93,6 @@ async fn supervise(out: Output, dir: &Path, cluster: &mut PersistentCluster) -> 
             ClusterEvent::Restarted(node) => {
                 out.emit(&json!({ "event": "restarted", "node": node }), || format!("{node} restarted"))?;
             }
-            _ => {}
         }
     }
 }

@@ -5,12 +5,12 @@ mod list;
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_archive::internal::{DataCopy, Outcome, Request};
-use headwater_archive::{Archive, ArchiveError, Restored, Salvaged, Until};
+use headwater_archive::{
+    Archive, ArchiveError, DataCopy, RestoreOutcome, RestoreRequest, Restored, Salvaged, Until,
+};
 use headwater_protocol::text::{Name, needs_escape};
 use headwater_protocol::{CommitMode, Lsn};
-use headwater_wal::OpenError;
-use headwater_wal::internal::StoredMode;
+use headwater_wal::{OpenError, StoredMode};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -78,7 +78,7 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
     };
     let offload_to = args.offload_to.as_deref().map(Archive::open).transpose()?;
     let history_from = args.history_from.as_deref().map(Archive::open).transpose()?;
-    let mut request = Request::new(&to);
+    let mut request = RestoreRequest::new(&to);
     request.offload_to = offload_to.as_ref();
     request.until = until;
     request.salvage = args.salvage;
@@ -90,7 +90,7 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
         None => request.restore_archive(&archive, advance).await,
     };
     drop(progress);
-    let Outcome { data, commit, warnings, .. } =
+    let RestoreOutcome { data, commit, warnings, .. } =
         outcome.map_err(|error| if args.salvage { error.into() } else { with_advice(error, source) })?;
     let doubts = &data.ambiguities;
     let salvaged = args.salvage.then_some(&data);

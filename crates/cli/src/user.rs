@@ -87,7 +87,8 @@ fn generate(out: Output, args: &UserArgs) -> Result<Exit, Failure> {
         let prefixes =
             Vec::from_iter(user.prefixes().iter().map(|prefix| Name(prefix).to_string())).join(" and ");
         let scope = if prefixes.is_empty() { "all shards".into() } else { format!("prefix {prefixes}") };
-        note = format!("{} on {scope}; {}'s secret, shown only now: {secret}", user.role_name(), Name(name));
+        note =
+            format!("{} on {scope}; {}'s secret, shown only now: {secret}", user.role().name(), Name(name));
         // The file that this is appended to may lack its final newline.
         text = format!("\n{entry}");
     }
@@ -119,25 +120,24 @@ fn edited(done: &str, name: &str, path: &Path) -> String {
 impl UserArgs {
     /// The new entry. Permissions that the flags omit stay as in `current`.
     fn user(&self, out: Output, current: Option<&User>, secret: &str) -> Result<User, Failure> {
-        let is_replica =
-            self.role.map_or(current.is_some_and(User::is_replica), |role| matches!(role, RoleArg::Replica));
         let role = match (self.role, &current) {
-            (Some(RoleArg::Reader | RoleArg::Replica), _) => Role::Reader,
+            (Some(RoleArg::Reader), _) => Role::Reader,
+            (Some(RoleArg::Replica), _) => Role::Replica,
             (Some(RoleArg::Writer), _) => Role::Writer,
             (Some(RoleArg::Admin), _) => Role::Admin,
-            (None, Some(current)) => current.principal(&self.name).role,
+            (None, Some(current)) => current.role(),
             (None, None) => {
                 let name = Name(&self.name);
                 return Err(Failure::Usage(format!("the file has no user {name}; pass --role to add one")));
             }
         };
-        let mut user = if is_replica { User::replica(secret) } else { User::new(role, "", secret) };
+        let mut user = User::new(role, "", secret);
         let prefixes =
             if self.shards.is_empty() { current.map(User::prefixes) } else { Some(&self.shards[..]) };
         if let Some(prefixes) = prefixes {
             user = user.with_prefixes(prefixes).map_err(|why| Failure::Usage(format!("--shards: {why}")))?;
         }
-        if is_replica && user.prefixes() != [""] {
+        if role == Role::Replica && user.prefixes() != [""] {
             let why = "the role replica receives all shards; pass --shards '', or use the role reader";
             return Err(Failure::Usage(why.into()));
         }

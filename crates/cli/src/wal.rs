@@ -7,7 +7,7 @@ use headwater_protocol::Lsn;
 use headwater_protocol::text::Name;
 use headwater_settings::number;
 use headwater_shard_log::{Change, Step};
-use headwater_wal::{AnyRecord, AnyRecordInfo, Corruption, OpenError, Record, Report, check_log};
+use headwater_wal::{Corruption, OpenError, Record, RecordInfo, Report, check_log};
 use serde_json::{Value, json};
 
 use crate::exit::Exit;
@@ -177,32 +177,32 @@ fn dump_record(
     out: Output,
     file: &Path,
     offset: u64,
-    info: &AnyRecordInfo,
-    record: &AnyRecord,
+    info: &RecordInfo,
+    record: &Record,
 ) -> Result<(), Failure> {
     let (what, text) = match record {
-        AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => (
+        Record::Change(Change::Append { shard, seqno, data }) => (
             json!({ "kind": "append", "shard": shard, "seqno": seqno, "bytes": data.len() }),
             format!("append      {} {seqno}  {}", Name(shard.as_str()), units::bytes(data.len() as u64)),
         ),
-        AnyRecord::V1(Record::Change(Change::Truncate { shard, cut })) => (
+        Record::Change(Change::Truncate { shard, cut }) => (
             json!({ "kind": "truncate", "shard": shard, "cut": cut }),
             format!("truncate    {} below {cut}", Name(shard.as_str())),
         ),
-        AnyRecord::V1(Record::EpochStart(start, ..)) => (
+        Record::EpochStart(start, ..) => (
             json!({ "kind": "epoch-start", "previous_end": start.previous_end }),
             format!("epoch-start {} after LSN {}", info.epoch, start.previous_end),
         ),
-        AnyRecord::V1(Record::Close) => (json!({ "kind": "close" }), "close".into()),
-        AnyRecord::Commit(steps) => {
+        Record::Close => (json!({ "kind": "close" }), "close".into()),
+        Record::Commit(steps) => {
             let (steps, texts): (Vec<Value>, Vec<String>) = steps.iter().map(describe_step).unzip();
             (json!({ "kind": "commit", "steps": steps }), format!("commit      {}", texts.join("; ")))
         }
-        AnyRecord::Format | AnyRecord::Format4 => (
+        Record::Format | Record::Format4 => (
             json!({ "kind": "format", "format": record.format() }),
             format!("format      {}", record.format()),
         ),
-        AnyRecord::Erasure => (json!({ "kind": "erase" }), "erase".into()),
+        Record::Erasure => (json!({ "kind": "erase" }), "erase".into()),
         other => unreachable!("a record of format {} needs a description", other.format()),
     };
     let people = || {

@@ -13,7 +13,6 @@ const DEFAULT_PORT: u16 = 2379;
 
 /// TLS and authentication settings. The files are read again for each new connection.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Security {
     /// The certificate authorities of etcd's server certificates (PEM). Enables TLS.
     pub ca: Option<PathBuf>,

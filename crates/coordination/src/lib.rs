@@ -72,20 +72,13 @@ pub use clock::Boottime;
 pub use error::{Error, Failure, NotAcquired};
 pub use leadership::Leadership;
 pub use members::Announcement;
-pub use preemption::Holding;
+pub use preemption::{Fencing, Holding};
 pub use record::{Holder, Member, Previous};
 pub use scope::{Affiliation, Membership};
 
 use access::Access;
 use etcd::Etcd;
 use parking_lot::Mutex;
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::census::count_etcd_members;
-    pub use crate::preemption::{Fencing, allow_unfenced_preemption, awaits_only_holder, replace_unfenced};
-}
 
 /// The default TTL. etcd renews no lease while it elects its own leader, which by default takes up to 2 s per
 /// round, and 3.4 regularly needs two rounds. The holder survives an outage of four fifths of the TTL.

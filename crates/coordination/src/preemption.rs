@@ -41,6 +41,11 @@ impl Holding {
         self.unfenced.retain(|&lease| lease != self.lease);
         self
     }
+
+    /// Whether preempting it waits for its holder, and for no earlier one.
+    pub fn awaits_only_holder(&self) -> bool {
+        self.unfenced == [self.lease]
+    }
 }
 
 /// The leases under which a node may still serve, after the key was taken with the lease `own`.
@@ -55,27 +60,6 @@ impl Fencing {
     pub async fn wait(self, coordinator: &Coordinator, acquired: &Leadership) {
         coordinator.await_fencing(&self.preempted, self.own, acquired).await;
     }
-}
-
-/// Like [`Coordinator::replace`], but returns at once. The caller must not act on the lease or release it until the
-/// [`Fencing`] is complete, or it has fenced the holder by other means.
-pub async fn replace_unfenced(
-    coordinator: &Coordinator,
-    holding: &Holding,
-    candidate: Holder,
-) -> Result<(Leadership, Fencing), NotAcquired> {
-    coordinator.take_unfenced(candidate, Some(holding)).await
-}
-
-/// Prepares `coordinator` for being preempted by [`replace_unfenced`]. Its successor may then have served while its lease was
-/// valid, so a missing key ends that lease instead of being restored.
-pub fn allow_unfenced_preemption(coordinator: Coordinator) -> Coordinator {
-    Coordinator { restores_key: false, ..coordinator }
-}
-
-/// Whether preempting `holding` waits for its holder, and for no earlier one.
-pub fn awaits_only_holder(holding: &Holding) -> bool {
-    holding.unfenced == [holding.lease]
 }
 
 impl Coordinator {
@@ -117,5 +101,21 @@ impl Coordinator {
         }
         // An etcd that has lost its data knows no lease at all. Absence proves revocation only if `own` still exists.
         exists(own).await
+    }
+
+    /// Prepares it for being preempted by [`Coordinator::replace_unfenced`]. Its successor may then have served while its lease was
+    /// valid, so a missing key ends that lease instead of being restored.
+    pub fn allow_unfenced_preemption(self) -> Coordinator {
+        Coordinator { restores_key: false, ..self }
+    }
+
+    /// Like [`Coordinator::replace`], but returns at once. The caller must not act on the lease or release it until the
+    /// [`Fencing`] is complete, or it has fenced the holder by other means.
+    pub async fn replace_unfenced(
+        &self,
+        holding: &Holding,
+        candidate: Holder,
+    ) -> Result<(Leadership, Fencing), NotAcquired> {
+        self.take_unfenced(candidate, Some(holding)).await
     }
 }

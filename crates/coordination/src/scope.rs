@@ -21,7 +21,6 @@ use crate::{Coordinator, Error, Holder, Member};
 
 /// The cluster that a node belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum Affiliation {
     /// Not stated. The node records no cluster id, and uses the name's keys.
     #[default]

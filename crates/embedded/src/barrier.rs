@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_client::view_internal::{Local, LocalBarrier};
-use headwater_client::{ClientError, Lsn};
+use headwater_client::{ClientError, Local, LocalBarrier, Lsn};
 use headwater_replica::PrefixBarrier;
 
 use crate::executor::OwnedRuntime;

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use headwater_client::{
     Bytes, Client, ClientError, Consistency, Entry, HeadMap, Lsn, Options, PrefixCursor, PrefixEvent,
-    PrefixWatchError, Seqno, ShardName, View, ViewError, ViewState, view_internal,
+    PrefixWatchError, Seqno, ShardName, View, ViewError, ViewState,
 };
 use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Builder;
@@ -67,14 +67,14 @@ impl Replica {
     pub fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
         let Inner { session, background, .. } = self.0.get()?;
         let local = barrier::new(session, Some(background.clone()), prefix);
-        background.block_on(view_internal::view(&session.client, prefix, state, local))
+        background.block_on(session.client.open_view_with(prefix, state, local))
     }
 
     /// Like [`crate::Replica::head_map`].
     pub fn head_map(&self, prefix: &str) -> Result<View<HeadMap>, ViewError> {
         let Inner { session, background, .. } = self.0.get()?;
         let local = barrier::new(session, Some(background.clone()), prefix);
-        background.block_on(view_internal::head_map(&session.client, prefix, local))
+        background.block_on(session.client.head_map_with(prefix, local))
     }
 
     fn inner(&self) -> Result<&Session, ClientError> {

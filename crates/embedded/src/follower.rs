@@ -10,14 +10,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::attach_to_rw;
-use headwater_attach::{AttachError, Attached, Peer, request_copy};
+use headwater_attach::{AttachError, Attached, Peer, attach_to_rw, request_copy};
 use headwater_protocol::replication::{ReplicationPosition, SILENT_LEASES, Welcome};
 use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_rdma::Region;
-use headwater_replica::internal::{Switcher, TransportStatus};
 use headwater_replica::{
-    Applier, ApplyError, Backoff, Held, LinkEnd, LogStream, Positions, ReplicaState, SeedAddresses, Upstream,
+    Applier, ApplyError, Backoff, Held, LinkEnd, LogStream, Positions, ReplicaState, SeedAddresses, Switcher,
+    TransportStatus, Upstream,
 };
 use headwater_shard_log::copy;
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@ use std::time::Instant;
 
 use headwater_client::{
     Bytes, Client, ClientError, Consistency, HeadMap, Lsn, Options, PrefixCursor, PrefixWatch, Seqno,
-    ShardName, View, ViewError, ViewState, Watch, view_internal,
+    ShardName, View, ViewError, ViewState, Watch,
 };
 use headwater_shard_log::query::{HeadQuery, HeadsQuery, ListQuery, NamesQuery, Start};
 use tokio::runtime::Handle;
@@ -60,17 +60,17 @@ impl Replica {
     /// Like [`Client::open_view`]. While its prefix is unchanged, a strong read needs no node if the replica uses shm, verbs
     /// or a read lease. The prefix need not be among the replica's.
     pub async fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
-        view_internal::view(self.client()?, prefix, state, self.local_barrier(prefix)).await
+        self.client()?.open_view_with(prefix, state, self.local_barrier(prefix)).await
     }
 
     /// Like [`Client::head_map`], with the reads of [`Replica::open_view`].
     pub async fn head_map(&self, prefix: &str) -> Result<View<HeadMap>, ViewError> {
-        view_internal::head_map(self.client()?, prefix, self.local_barrier(prefix)).await
+        self.client()?.head_map_with(prefix, self.local_barrier(prefix)).await
     }
 
     /// The local barrier for a view of `prefix`.
     #[doc(hidden)]
-    pub fn local_barrier(&self, prefix: &str) -> view_internal::Local {
+    pub fn local_barrier(&self, prefix: &str) -> headwater_client::Local {
         barrier::new(self.inner().ok()?, None, prefix)
     }
 

@@ -3,8 +3,7 @@
 //! A copy of a data directory has its original's ids, so no handshake can tell the two apart. They stay apart only if the
 //! copy never uses or reports the original's addresses. Those are stored in one place, the member list.
 
-use headwater_protocol::internal::{is_unknown_address, unknown_address};
-use headwater_protocol::replication::{Member, Members};
+use headwater_protocol::replication::{Member, Members, is_unknown_address, unknown_address};
 use uuid::Uuid;
 
 use crate::NodeView;

@@ -11,7 +11,6 @@ use crate::NodeView;
 
 /// The default commit mode of a new epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct EpochMode {
     /// The mode.
     pub mode: CommitMode,
@@ -56,7 +55,6 @@ pub fn implied_setting(list: &WithFormats<Members>) -> Option<CommitMode> {
 
 /// Why a change of the mode would stop all writes.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// The mode needs more than this number of members.
     #[error("`{0}` needs {needed} voters, but the cluster has {1}; add ROs first", needed = .0.replicas() + 1)]

@@ -18,11 +18,10 @@ use headwater_protocol::{Epoch, LastRecord, Lsn};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::internal::PromotionAttempt;
 use crate::leaving::can_promise;
 use crate::promotion::{Mode, Promise, Refusal, Request, Survey};
 use crate::quorum::Quorum;
-use crate::{NodeRole, NodeView};
+use crate::{NodeRole, NodeView, PromotionAttempt};
 pub use handover::{Departure, Handover, NoHandover};
 pub use preemption::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
 
@@ -35,7 +34,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// What a node does about the leader key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Action {
     /// Nothing.
     Wait,
@@ -51,7 +49,6 @@ pub enum Action {
 
 /// Why a read replica (RO) does not campaign.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Ineligible {
     /// It is no voter, or has not joined yet.
     #[error("this node has no log, or `voter` is off")]
@@ -66,7 +63,6 @@ pub enum Ineligible {
 
 /// A node's replication position, as published in etcd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Position {
     id: Uuid,
     received: (Epoch, Lsn),
@@ -105,7 +101,6 @@ pub fn awaits_handover(address: &str, holder: &str, waited: Duration) -> bool {
 
 /// The promotion that an RO attempts once it has the key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Nomination {
     /// The caller sets [`Request::after`] from the key's last holder.
     pub request: Request,
@@ -133,7 +128,6 @@ fn expected_promise(node: &NodeView) -> Promise {
 
 /// One RO's election state.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Elector {
     /// Its latest promise, and until when it defers to that attempt.
     deferral: (Epoch, Duration),

@@ -22,7 +22,6 @@ use crate::promise::{Promises, Rejection};
 
 /// An RO's log.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct LocalLog<'a> {
     history: &'a History,
     applied: Lsn,
@@ -39,7 +38,6 @@ impl LocalLog<'_> {
 
 /// What an RO does with the link that a handshake has opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Verdict {
     /// Drop the records that end after this LSN, adopt the RW's history, and stream from there.
     Follow(Lsn),
@@ -53,7 +51,6 @@ pub enum Verdict {
 
 /// What an RO responds to an attempt, once it has persisted its promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Report {
     /// Nothing yet. Its log can still change, so it must detach first.
     Pending,
@@ -67,12 +64,11 @@ pub enum Report {
 type HistoryId = Option<(Epoch, Uuid, u64, Option<NonZeroU32>)>;
 
 fn id_of(history: &History) -> HistoryId {
-    history.current().map(|start| (start.epoch, start.node, start.previous_chain, start.id()))
+    history.current().map(|start| (start.epoch, start.node, start.previous_chain, start.id))
 }
 
 /// The replication state of one RO. It is not persisted.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[non_exhaustive]
 pub struct Follower {
     epoch: Epoch,
     is_following: bool,

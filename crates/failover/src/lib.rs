@@ -38,19 +38,14 @@ pub mod serving;
 pub mod startup;
 mod view;
 
+pub use absence::next_absentees;
+pub use addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
+pub use drill::{DrillDetector, EtcdAccess};
+pub use election::abandoned::{AbandonedPromises, Remedy};
+pub use election::comeback::Comeback;
+pub use election::permit::{grant_permit, permitted_method, voters_may_elect};
+pub use election::preemption::{Elections, finds_holder_serving};
+pub use election::voters::{Incumbent, VoterView, positions_of, stall_timeout};
+pub use leaving::{can_hand_over, can_promise, needs_successor};
+pub use promotion::attempt::PromotionAttempt;
 pub use view::{NodeRole, NodeView};
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::absence::next_absentees;
-    pub use crate::addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
-    pub use crate::drill::{DrillDetector, EtcdAccess};
-    pub use crate::election::abandoned::{AbandonedPromises, Remedy};
-    pub use crate::election::comeback::Comeback;
-    pub use crate::election::permit::{grant_permit, permitted_method, voters_may_elect};
-    pub use crate::election::preemption::{Elections, finds_holder_serving, with_elections};
-    pub use crate::election::voters::{Incumbent, VoterView, positions_of, stall_timeout};
-    pub use crate::leaving::{can_hand_over, can_promise, needs_successor};
-    pub use crate::promotion::attempt::PromotionAttempt;
-}

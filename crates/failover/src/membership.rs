@@ -44,7 +44,6 @@ pub fn counted(list: &Members, rw: Uuid) -> impl Iterator<Item = Uuid> {
 
 /// The RW's response to a node that claims the id of an attached RO from another address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Claim {
     /// Both processes ran at the same time, so the newcomer is a copy and needs a new id.
     Duplicate,

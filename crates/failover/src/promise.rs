@@ -11,7 +11,6 @@ use thiserror::Error;
 
 /// Why an RO rejects a control command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Rejection {
     /// Another attempt has this epoch or a later one.
     #[error("this node has already promised or followed epoch {0}")]

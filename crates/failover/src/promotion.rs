@@ -33,7 +33,6 @@ pub const RESTART_GRACE: Duration = Duration::from_secs(10);
 
 /// Who asks for the promotion, and what fences the previous RW.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[non_exhaustive]
 pub enum Mode {
     /// An operator replaces the RW. It steps down, is fenced by a quorum, or is down.
     Failover,
@@ -61,7 +60,6 @@ impl Mode {
 
 /// What to promote.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Request {
     /// The kind of promotion.
     pub mode: Mode,
@@ -87,7 +85,6 @@ impl Request {
 
 /// A node's promise to an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Promise {
     /// The node *after* it promised. Until then it could learn of new members.
     pub node: NodeView,
@@ -108,7 +105,6 @@ impl Promise {
 
 /// The next RW.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Choice {
     /// Its promise.
     pub candidate: Promise,

@@ -11,7 +11,6 @@ use crate::NodeView;
 
 /// A member list and the commit mode that applies to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Quorum {
     /// The members, including the RW.
     pub members: Members,

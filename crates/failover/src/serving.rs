@@ -9,7 +9,6 @@ use crate::{NodeRole, NodeView};
 
 /// What the RW does about a detached member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Reconcile {
     /// Nothing.
     Ignore,
@@ -55,7 +54,6 @@ pub fn may_step_down(epoch: Epoch, accepted: Option<Pledge>, attempt: Pledge) ->
 
 /// What an RO does when its applied log is not a prefix of the RW's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Divergence {
     /// Quarantine the log and resynchronize: a promotion or `fsync = off` explains the difference.
     Discard,

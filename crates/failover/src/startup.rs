@@ -7,7 +7,6 @@ use crate::{NodeRole, NodeView};
 
 /// What `rw-node` does with an empty data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Bootstrap<'a> {
     /// No peer belongs to the cluster: create it.
     Create,
@@ -50,7 +49,6 @@ pub fn distrusts_commit(doubt: Option<Epoch>, stored: Option<CommitMode>, config
 
 /// Why the last RW must start as an RO.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Objection {
     /// The peer runs with this node's id.
     DuplicateId,

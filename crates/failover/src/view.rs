@@ -14,7 +14,6 @@ const SILENT_LINK: Duration = Duration::from_secs(1);
 
 /// A node's part in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum NodeRole {
     /// It serves writes.
     Rw,
@@ -27,7 +26,6 @@ pub enum NodeRole {
 
 /// One node at the time of its status response.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct NodeView {
     /// The id in its data directory. Copies of a directory share it.
     pub id: Uuid,

@@ -22,7 +22,6 @@ const ABANDONED_BYTES_MAX: u64 = 1 << 20;
 const RW_POLL: Duration = Duration::from_millis(50);
 
 /// One endpoint's route to the RW.
-#[non_exhaustive]
 pub struct Forwarder {
     role: Current,
     stop: Stop,

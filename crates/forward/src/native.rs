@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_client::ClientError;
-use headwater_node::internal::{Forward, id_mask};
-use headwater_node::{Admitted, Handled, Operation, Origin, Reply, Write, WriteTarget};
+use headwater_node::{Admitted, Forward, Handled, Operation, Origin, Reply, Write, WriteTarget, id_mask};
 use headwater_protocol::request::Request as V1Request;
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::response::Response as V1Response;
@@ -96,7 +95,6 @@ impl Forwarder {
                 }
                 Request::WithId(Box::new((attempt, self.request(identified.write, mode)?)))
             }
-            _ => return Err(Error::InvalidArgument("this request cannot be forwarded".into())),
         })
     }
 }

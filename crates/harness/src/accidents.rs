@@ -22,7 +22,6 @@ use crate::wait::PATIENCE;
 
 /// A kind of accident.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Accident {
     /// The RW restarts from an older snapshot of its disk.
     RolledBackRw,

@@ -28,7 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// An application's response to a status request. The counters restart with the process.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ApplicationStatus {
     /// The reads that the replica has served.
     pub local_reads: u64,

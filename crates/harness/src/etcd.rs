@@ -40,7 +40,6 @@ pub fn member_flags(count: usize) -> Vec<(String, Vec<String>)> {
 }
 
 /// One etcd member, running or not. Dropping it kills the process. During a panic, that also prints the end of its log.
-#[non_exhaustive]
 pub struct EtcdProcess {
     dir: PathBuf,
     endpoint: String,

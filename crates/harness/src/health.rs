@@ -15,7 +15,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a cluster has not recovered.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum Unhealthy {
     /// Every node responds, but none is an RW that the others may follow.
     #[error("{0}")]

@@ -51,18 +51,23 @@ mod wait;
 #[cfg(feature = "cluster")]
 mod faults;
 
-/// Shared between this workspace's crates, without any promise of stability.
 #[cfg(feature = "cluster")]
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::accidents::promotions::{make_rw, promote};
-    pub use crate::cluster::persistent::{ClusterEvent, PersistentCluster};
-    pub use crate::faults::FaultTestbed;
-    pub use crate::faults::availability::{Ability, Conditions, LogEvidence};
-    pub use crate::faults::contents::{audited_contents, contents};
-    pub use crate::faults::damage::{BLOCK_BYTES, FileDamage, files_with_extension};
-    pub use crate::faults::disruption::{Disruption, Link};
-    pub use crate::faults::liveness::{Explanation, LivenessCheck};
-    pub use crate::faults::recovery::{heal, heal_until_stable};
-    pub use crate::faults::transport::{HiddenSocket, TransportSwitches};
-}
+pub use accidents::promotions::{make_rw, promote};
+#[cfg(feature = "cluster")]
+pub use cluster::persistent::{ClusterEvent, PersistentCluster};
+#[cfg(feature = "cluster")]
+pub use faults::FaultTestbed;
+#[cfg(feature = "cluster")]
+pub use faults::availability::{Ability, Conditions, LogEvidence};
+#[cfg(feature = "cluster")]
+pub use faults::contents::{audited_contents, contents};
+#[cfg(feature = "cluster")]
+pub use faults::damage::{BLOCK_BYTES, FileDamage, files_with_extension};
+#[cfg(feature = "cluster")]
+pub use faults::disruption::{Disruption, Link};
+#[cfg(feature = "cluster")]
+pub use faults::liveness::{Explanation, LivenessCheck};
+#[cfg(feature = "cluster")]
+pub use faults::recovery::{heal, heal_until_stable};
+#[cfg(feature = "cluster")]
+pub use faults::transport::{HiddenSocket, TransportSwitches};

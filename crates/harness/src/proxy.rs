@@ -1,12 +1,11 @@
 //! A TCP proxy that injects network faults between nodes: it stalls, throttles, closes or refuses connections.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -41,7 +40,6 @@ pub enum Mode {
 
 /// A fault on the connections of one process. See [`Proxy::block`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Block {
     /// Like [`Mode::Cut`].
     Cut,

@@ -12,7 +12,6 @@ use crate::{EntryJson, HasData};
 /// A shard's name: 1 to 1,024 bytes of UTF-8.
 #[derive(JsonSchema)]
 #[schemars(inline)]
-#[non_exhaustive]
 pub struct Name(#[schemars(with = "String", length(min = 1, max = SHARD_NAME_BYTES_MAX))] ShardName);
 
 impl<'de> Deserialize<'de> for Name {
@@ -30,7 +29,6 @@ impl From<Name> for ShardName {
 /// An entry's sequence number in its shard.
 #[derive(Clone, Copy, JsonSchema)]
 #[schemars(inline)]
-#[non_exhaustive]
 pub struct SeqnoJson(#[schemars(with = "u64", range(max = i64::MAX))] Seqno);
 
 impl<'de> Deserialize<'de> for SeqnoJson {

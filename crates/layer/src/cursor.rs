@@ -78,7 +78,6 @@ pub fn verify(
 
 /// What a layer tells about the place of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Found {
     /// The cursor's run has the entry.
     Here,
@@ -91,7 +90,6 @@ pub enum Found {
 }
 
 /// The verified root of a layer's index, which cursors can share.
-#[non_exhaustive]
 pub struct Index {
     size: u64,
     to: Lsn,
@@ -139,7 +137,6 @@ fn verified(bytes: Bytes, Extent { offset, checksum, .. }: Extent) -> io::Result
 }
 
 /// Some entries of a run, and where they are.
-#[non_exhaustive]
 pub struct Selection {
     group: Group,
     seqnos: Range<u64>,

@@ -47,7 +47,6 @@ impl Group {
 
 /// Consecutive entries of one shard in one row group.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub struct Run {
     /// The shard's name.
     pub shard: Vec<u8>,

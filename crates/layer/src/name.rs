@@ -10,7 +10,6 @@ use headwater_protocol::Lsn;
 /// H3: the layer has every entry with an LSN in `(from, to]` that was live at `horizon`. If `from` is 0, that includes
 /// the entries without an LSN. So it can stand in for any node's layers of that range.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[non_exhaustive]
 pub struct LayerName {
     /// The exclusive start of its range.
     pub from: Lsn,

@@ -1,19 +1,21 @@
 //! Node settings. Flags override `HEADWATER_*` variables, which override the TOML file.
 
 mod common;
-pub(crate) mod declare;
-pub(crate) mod host;
+mod declare;
 pub(crate) mod load;
 mod log_filter;
-pub(crate) mod values;
+mod values;
 
 use headwater_settings::{SettingError, de};
 use serde_json::Value;
 use thiserror::Error;
 
-pub use common::{Anonymous, Common, Fsync, Switch};
-pub use load::set_version;
+pub use crate::__declare_settings as declare_settings;
+pub use common::{Anonymous, BUSY_POLL_MAX, Common, Fsync, Switch};
+pub use declare::{Declaration, Section, Settings};
+pub use load::{load_declared, set_version};
 pub(crate) use log_filter::LogFilter;
+pub use values::{duration_or_off, off_or_within, require, show_duration, show_duration_or_off, within};
 
 /// An invalid configuration. The text names the setting.
 #[derive(Debug, Error)]

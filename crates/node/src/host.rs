@@ -21,14 +21,12 @@ use tokio::runtime::Runtime;
 use tracing::{info, warn};
 
 use crate::config::Common;
-use crate::internal::Forward;
-use crate::internal::settings::{HostSettings, Settings};
 use crate::memory::Memory;
 use crate::native::held_port::HeldPort;
 use crate::native::session::Limits;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
 use crate::threads::{SMALL_STACK_BYTES, session_threads, start_runtime, start_sessions};
-use crate::{ConnectionPermits, Current, Endpoints, Service, Stop, Timer, terminated};
+use crate::{ConnectionPermits, Current, Endpoints, Forward, Service, Stop, Timer, terminated};
 
 /// How long all runtimes together may take to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,12 +57,14 @@ pub struct Host {
     control: Runtime,
     listener: Runtime,
     memory: Memory,
-    pub(crate) settings: HostSettings,
-    pub(crate) configured_addresses: Vec<String>,
-    pub(crate) forwarder: Option<Arc<dyn Forward>>,
-    pub(crate) voter_settings: BTreeMap<String, String>,
+    /// The addresses in the settings `peers` and `rw`. The node looks there for members whose address is unknown (F24).
+    pub configured_addresses: Vec<String>,
+    /// Makes the roles that start later accept forwarded writes.
+    pub forwarder: Option<Arc<dyn Forward>>,
+    /// The values of the settings that all voters should share, which the roles report.
+    pub voter_settings: BTreeMap<String, String>,
     /// Whether the program, and not [`Host::serve`], tells the service manager that the start is complete.
-    pub(crate) defers_readiness: bool,
+    pub defers_readiness: bool,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
 }
@@ -73,14 +73,7 @@ impl Host {
     /// Starts the runtimes, opens the PostgreSQL and HTTP listeners, and handles SIGTERM and SIGINT.
     ///
     /// Binds the native address without listening yet, so that a bad address fails before a long recovery.
-    pub fn start(common: Common) -> Result<(Host, Server, Endpoints), ServerError> {
-        Host::start_with(common, HostSettings::defaults())
-    }
-
-    pub(crate) fn start_with(
-        mut common: Common,
-        settings: HostSettings,
-    ) -> Result<(Host, Server, Endpoints), ServerError> {
+    pub fn start(mut common: Common) -> Result<(Host, Server, Endpoints), ServerError> {
         // Installing an RDMA device must not disable encryption.
         if common.rdma == "auto" && (common.tls_cert.is_some() || common.tls_ca.is_some()) {
             info!("RDMA disabled because it bypasses TLS; set `rdma` to a device to enable it");
@@ -88,7 +81,7 @@ impl Host {
         }
         let failed = |doing| move |source: io::Error| ServerError::Threads { doing, source };
         let timer = Timer::start();
-        let threads = settings.session_threads.map_or_else(session_threads, NonZero::get);
+        let threads = common.session_threads.map_or_else(session_threads, NonZero::get);
         let runtime = start_sessions(threads).map_err(failed("cannot start the session threads"))?;
         let control = start_runtime("control", 1, SMALL_STACK_BYTES)
             .map_err(failed("cannot start the control thread"))?;
@@ -137,7 +130,6 @@ impl Host {
                 forwarder: None,
                 voter_settings: BTreeMap::new(),
                 defers_readiness: false,
-                settings,
                 listen,
                 held_port: Mutex::default(),
             },

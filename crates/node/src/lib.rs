@@ -24,8 +24,6 @@
 //! | `traces`, with the feature `otlp` | exports spans | its queue |
 
 mod host;
-#[doc(hidden)]
-pub mod internal;
 mod endpoint;
 mod request;
 mod native;
@@ -50,6 +48,8 @@ pub use fault::{EXIT_DISK_FAILED, EXIT_FAULT, exit_on_panic};
 pub use health::HealthProbe;
 pub use histogram::Histogram;
 pub use host::Host;
+pub use host::check::check_host;
+pub use host::service_manager::{has_service_manager, notify_service_manager};
 pub use lease_clock::lease_clock_us;
 pub use limits::{ConnectionPermit, ConnectionPermits, raise_open_files};
 pub use logging::init_logging;
@@ -57,6 +57,7 @@ pub use logging::stderr::{log_lines_dropped, report_fatal};
 pub use pace::{Sliced, next_slice, pace, slice_is_over, unblock};
 pub use request::current::Current;
 pub use request::feed::{FeedSource, stream_feed};
+pub use request::gate::permissions::id_mask;
 pub use request::gate::{Admitted, Gate};
 pub use request::handled::{Handled, Origin};
 pub use request::head_run::HeadRun;
@@ -66,7 +67,7 @@ pub use request::prefix::Prefix;
 pub use request::prefix_watch::stream_changes;
 pub use request::read::{ReadSource, barrier, read_pinned};
 pub use request::reply::Reply;
-pub use request::service::{Service, WriteTarget};
+pub use request::service::{Forward, Service, WriteTarget};
 pub use request::uncommitted::{Acknowledger, Uncommitted};
 pub use request::view::{SyncBarrier, ViewRequest};
 pub use request::watch::stream_entries;

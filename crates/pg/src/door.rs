@@ -35,7 +35,6 @@ struct Endpoint {
 }
 
 /// The settings of the endpoint.
-#[non_exhaustive]
 pub struct Options {
     /// The largest entry size, from which the message size limit is derived.
     pub entry_bytes_max: usize,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::internal::ElectionPermit;
+use crate::election::ElectionPermit;
 use crate::{Epoch, Lsn};
 
 /// Keeps a node's state within one block.
@@ -11,7 +11,6 @@ const LOSSES_MAX: usize = 8;
 /// What each RW passes on to the next.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Annotations {
     /// The nodes' `commit` settings no longer change the commit mode (F21).
     pub commit_pinned: bool,

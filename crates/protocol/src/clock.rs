@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::internal::ObservedAges;
+use crate::{EpochStart, Lsn};
 
 /// Clocks that differ by at most this agree, and a step of at most this is no jump.
 pub const TOLERANCE_MS: u64 = 60_000;
@@ -11,7 +11,6 @@ pub const MISDATED_MAX: usize = 8;
 
 /// A period in which an RW's clock was behind, so that it dated entries too early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Misdated {
     /// The first time that the clock showed, in Unix ms.
     pub from_ms: u64,
@@ -41,7 +40,6 @@ impl Misdated {
 /// A node's knowledge at one instant. The RW stores it, and shares it with the other members.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClockRecord {
     /// The node's wall clock, in Unix ms.
     pub wall_ms: u64,
@@ -88,4 +86,13 @@ impl ClockRecord {
             None => ClockRecord { misdated: merged.misdated, observed: merged.observed, ..self.clone() },
         }
     }
+}
+
+/// For how long RWs have been running since the log reached some LSNs (T5). No wall clock affects it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ObservedAges {
+    /// The last epoch of the log to which the LSNs refer.
+    pub epoch: EpochStart,
+    /// Each is an LSN, and the least age in ms of the records up to it. The oldest comes first.
+    pub marks: Vec<(Lsn, u64)>,
 }

@@ -47,7 +47,6 @@ impl Hello {
 /// An embedded replica's message after the `welcome`.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-#[non_exhaustive]
 pub enum Request {
     /// `attach` or `probe`.
     Link(ToRw),
@@ -57,7 +56,6 @@ pub enum Request {
 
 /// The part of the state that an embedded replica keeps.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Selection {
     /// Invariant: they are sorted, and none starts with another.
     #[serde(deserialize_with = "disjoint_prefixes")]

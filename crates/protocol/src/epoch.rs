@@ -1,5 +1,3 @@
-mod carried_id;
-
 use std::fmt;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -8,36 +6,15 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::Lsn;
-use carried_id::CarriedId;
 
 /// One run of one RW. Every record, handshake and timestamp carries its epoch.
 ///
 /// A promotion starts the next *term*, of [`Epoch::TERM`] epochs. A restarted RW starts the next epoch of its
 /// own term without coordination, because it may be cut off from every node that knows it has been
 /// superseded. However often it restarts, its epochs precede its successor's.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "Number", into = "Number")]
-pub struct Epoch {
-    number: u64,
-    id: CarriedId,
-}
-
-/// An epoch's serialized form.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-struct Number(u64);
-
-impl From<Number> for Epoch {
-    fn from(number: Number) -> Epoch {
-        Epoch::new(number.0)
-    }
-}
-
-impl From<Epoch> for Number {
-    fn from(epoch: Epoch) -> Number {
-        Number(epoch.number)
-    }
-}
+pub struct Epoch(u64);
 
 impl Epoch {
     /// No epoch: the value on a node that knows of none yet.
@@ -48,12 +25,12 @@ impl Epoch {
 
     /// The epoch with this number.
     pub const fn new(number: u64) -> Epoch {
-        Epoch { number, id: CarriedId::new(None) }
+        Epoch(number)
     }
 
     /// The epoch's number.
     pub const fn get(self) -> u64 {
-        self.number
+        self.0
     }
 
     /// The number of epochs in a term.
@@ -62,45 +39,31 @@ impl Epoch {
     /// The next epoch.
     #[must_use]
     pub const fn next(self) -> Epoch {
-        Epoch::new(self.number + 1)
+        Epoch::new(self.0 + 1)
     }
 
     /// The first epoch of the next term, which a promotion starts.
     #[must_use]
     pub const fn next_term(self) -> Epoch {
-        Epoch::new((self.number / Epoch::TERM + 1) * Epoch::TERM)
+        Epoch::new((self.0 / Epoch::TERM + 1) * Epoch::TERM)
     }
 
     /// Whether this is the first epoch of a term, which only a promotion starts.
     pub const fn begins_term(self) -> bool {
-        self.number > 0 && self.number.is_multiple_of(Epoch::TERM)
-    }
-}
-
-impl Default for Epoch {
-    fn default() -> Epoch {
-        Epoch::NONE
+        self.0 > 0 && self.0.is_multiple_of(Epoch::TERM)
     }
 }
 
 impl fmt::Display for Epoch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.number.fmt(f)
-    }
-}
-
-impl fmt::Debug for Epoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Epoch").field(&self.number).finish()
+        self.0.fmt(f)
     }
 }
 
 /// Where an epoch starts, and which log it continues.
-#[derive(Clone, Copy, Eq, Serialize, Deserialize)]
-#[serde(from = "EpochJson", into = "EpochJson")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EpochStart {
-    /// The new epoch. This value also carries the [id](EpochStart::id), because the released struct cannot gain a
-    /// field. Assigning to it therefore replaces the id.
+    /// The new epoch.
     pub epoch: Epoch,
     /// The start of its epoch-start record: past every LSN that the previous epoch can have assigned (E2).
     pub start: Lsn,
@@ -110,82 +73,22 @@ pub struct EpochStart {
     pub previous_chain: u64,
     /// The epoch lease in ms: how long an RO may serve strong reads after the clock reading that the RW last
     /// echoed. The next epoch starts once all these leases have expired (E3, R6).
-    ///
-    /// It is below 2^32. Version 0.1.2 kept the [id](EpochStart::id) in the upper 32 bits, so all methods still
-    /// accept one that a program has put there.
-    pub lease_ms: u64,
+    pub lease_ms: u32,
     /// The RW's node id. A starting node thus learns from the log alone whether it was the last RW, and no
     /// other file can contradict that. If two nodes start the same epoch at the same LSN, the id makes their
     /// histories differ from the first record on.
     pub node: Uuid,
-}
-
-/// An [`EpochStart`] with the id in a field of its own.
-#[derive(PartialEq, Serialize, Deserialize)]
-struct EpochJson {
-    epoch: Epoch,
-    start: Lsn,
-    previous_end: Lsn,
-    previous_chain: u64,
-    lease_ms: u64,
-    node: Uuid,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    id: Option<NonZeroU32>,
-}
-
-impl From<EpochJson> for EpochStart {
-    fn from(json: EpochJson) -> EpochStart {
-        let EpochJson { epoch, start, previous_end, previous_chain, lease_ms, node, id } = json;
-        let start = EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node };
-        start.with_id(id.or(start.id()))
-    }
-}
-
-impl From<EpochStart> for EpochJson {
-    fn from(of: EpochStart) -> EpochJson {
-        let EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node } = of.with_id(None);
-        EpochJson { epoch, start, previous_end, previous_chain, lease_ms, node, id: of.id() }
-    }
-}
-
-impl PartialEq for EpochStart {
-    fn eq(&self, other: &EpochStart) -> bool {
-        EpochJson::from(*self) == EpochJson::from(*other)
-    }
-}
-
-impl fmt::Debug for EpochStart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EpochStart")
-            .field("epoch", &self.epoch)
-            .field("id", &self.id())
-            .field("start", &self.start)
-            .field("previous_end", &self.previous_end)
-            .field("previous_chain", &self.previous_chain)
-            .field("lease_ms", &self.lease_ms)
-            .field("node", &self.node)
-            .finish()
-    }
-}
-
-impl EpochStart {
     /// The epoch's random id, unless it started before log format 4 or is the log's first (E6).
     ///
     /// After a rollback, an RW repeats every other field.
-    pub fn id(&self) -> Option<NonZeroU32> {
-        NonZeroU32::new((self.lease_ms >> u32::BITS) as u32).or(self.epoch.id.get())
-    }
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<NonZeroU32>,
+}
 
-    /// The same epoch with another id.
-    #[must_use]
-    pub fn with_id(self, id: Option<NonZeroU32>) -> EpochStart {
-        let epoch = Epoch { id: CarriedId::new(id), ..self.epoch };
-        EpochStart { epoch, lease_ms: (self.lease_ms as u32).into(), ..self }
-    }
-
+impl EpochStart {
     /// The epoch lease.
     pub fn lease(&self) -> Duration {
-        Duration::from_millis(self.with_id(None).lease_ms)
+        Duration::from_millis(self.lease_ms.into())
     }
 
     /// How long ROs may still serve strong reads in this epoch after its RW has stopped: one lease, plus a
@@ -226,12 +129,12 @@ impl History {
 
     /// The newest epoch's number; [`Epoch::NONE`] if there is none.
     pub fn epoch(&self) -> Epoch {
-        self.current().map_or(Epoch::NONE, |current| current.with_id(None).epoch)
+        self.current().map_or(Epoch::NONE, |current| current.epoch)
     }
 
     /// The start of the first epoch that has an [id](EpochStart::id). All later ones have one too.
     pub fn ids_since(&self) -> Option<Lsn> {
-        self.0.iter().find(|epoch| epoch.id().is_some()).map(|epoch| epoch.start)
+        self.0.iter().find(|epoch| epoch.id.is_some()).map(|epoch| epoch.start)
     }
 
     /// The start of the record after position `end`: `end` itself, or the next epoch's start if the log jumps
@@ -341,6 +244,7 @@ mod tests {
             previous_chain,
             lease_ms: 0,
             node: Uuid::nil(),
+            id: None,
         };
         let history = History(vec![start(1, 0, 0, 0), start(2, 4096, 800, 7)]);
         let last = |lsn, chain| LastRecord { lsn: Lsn::new(lsn), chain, ..LastRecord::default() };
@@ -368,6 +272,7 @@ mod tests {
             previous_chain: 0,
             lease_ms: 0,
             node: Uuid::nil(),
+            id: None,
         };
         let is_valid = |second| History(vec![start(1, 0, 0), second]).is_valid(4096);
         assert!(is_valid(start(2, 4096, 800)) && is_valid(start(2, 4096, 4096)));
@@ -392,6 +297,7 @@ mod tests {
             previous_chain: 0,
             lease_ms: 0,
             node: Uuid::nil(),
+            id: None,
         };
         let history = History(vec![start(1, 0, 0), start(2, 4096, 800), start(3, 1 << 40, 5000)]);
         let now = Lsn::new((1 << 40) + 80);
@@ -415,47 +321,15 @@ mod tests {
             previous_chain: 0,
             lease_ms: 400,
             node,
+            id: None,
         };
         assert!(serde_json::to_value(plain).unwrap().get("id").is_none());
-        let start = plain.with_id(Some(NonZeroU32::MAX));
-        assert!(start != plain && start.with_id(None) == plain);
+        let start = EpochStart { id: Some(NonZeroU32::MAX), ..plain };
+        assert_ne!(start, plain);
         assert_eq!([start.lease(), start.outlives_rw()], [400, 500].map(Duration::from_millis));
         let json = serde_json::to_value(start).unwrap();
         assert_eq!((&json["lease_ms"], &json["id"]), (&400.into(), &u32::MAX.into()));
         assert_eq!(serde_json::from_value::<EpochStart>(json).unwrap(), start);
-    }
-
-    #[test]
-    fn programs_from_before_and_after_epoch_ids_see_what_they_expect() {
-        let id = NonZeroU32::new(7);
-        let literal = |epoch, lease_ms| EpochStart {
-            epoch,
-            start: Lsn::ZERO,
-            previous_end: Lsn::ZERO,
-            previous_chain: 0,
-            lease_ms,
-            node: Uuid::nil(),
-        };
-        let epoch = Epoch::new(2);
-        let start = literal(epoch, 400).with_id(id);
-        assert_eq!((start.lease_ms, start.id()), (400, id));
-        assert_eq!(literal(start.epoch, start.lease_ms), start, "a copy of each field has the id");
-        assert_eq!(literal(History(vec![start]).epoch(), 400).id(), None);
-
-        let packed = literal(epoch, 7 << 32 | 400);
-        assert_eq!((packed, packed.id(), packed.lease()), (start, id, start.lease()));
-        assert_eq!(serde_json::to_value(packed).unwrap(), serde_json::to_value(start).unwrap());
-        assert_eq!(crate::internal::stored_lease(&start), packed.lease_ms);
-
-        assert!(start.epoch == epoch && start.epoch.cmp(&epoch).is_eq());
-        assert!(std::collections::HashSet::from([epoch]).contains(&start.epoch));
-        assert_eq!(serde_json::to_string(&start.epoch).unwrap(), "2");
-        const SECOND: Epoch = Epoch::new(2);
-        for id in [None, NonZeroU32::new(1), Some(NonZeroU32::MAX)] {
-            let start = literal(epoch, 400).with_id(id);
-            assert!(matches!(start.epoch, SECOND) && !matches!(start.epoch, Epoch::NONE));
-            assert_eq!(start.id(), id);
-        }
     }
 
     #[test]

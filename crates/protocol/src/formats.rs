@@ -59,7 +59,6 @@ impl FromIterator<(Uuid, u32)> for Formats {
 
 /// A JSON object of version 0.1.0, extended by the fields of later versions.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WithFormats<T> {
     /// The object's other fields.
     #[serde(flatten)]

@@ -36,9 +36,10 @@ pub mod formats;
 pub mod regions;
 pub mod status;
 pub mod order;
+pub mod election;
+pub mod forwarding;
+pub mod rdma_fallback;
 pub mod text;
-#[doc(hidden)]
-pub mod internal;
 
 pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitMode, InvalidCommitMode};
 pub use consistency::{Consistency, InvalidConsistency, Served};

@@ -54,7 +54,6 @@ pub enum Order {
 /// A control command that the exhaustive [`Order`] lacks. It has the same tag and acknowledgement.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum AdminCommand {
     /// To the RW: raise the log format, and respond once that is committed. It is safe to repeat.
     UpgradeFormat {

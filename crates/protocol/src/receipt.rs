@@ -2,6 +2,7 @@
 //!
 //! `docs/internals/formats.md` has their encoding.
 
+mod errors;
 mod fingerprint;
 pub mod producer;
 
@@ -13,6 +14,7 @@ use crate::limits::COMMIT_OPERATIONS_MAX;
 use crate::v2::{effect, put_effect};
 use crate::wire::Fields;
 use crate::{Error, Malformed, Seqno};
+pub use errors::{erase_shard_name, id_used_by, operation_failed, shard_of_receipt, unguarded_fingerprint};
 
 /// The name under which a commit record holds its receipt. Clients cannot write to it.
 pub const SHARD: &str = "@pg/.id";
@@ -22,7 +24,6 @@ pub const FORMAT_3_STEPS_MAX: usize = COMMIT_OPERATIONS_MAX - 2;
 
 /// The origin of an id. Each kind has its own memory, so that generated ids do not displace chosen ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum IdKind {
     /// A client library.
     Generated = 0,
@@ -40,7 +41,6 @@ pub type Key = [u8; 16];
 
 /// The result of one write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Receipt {
     /// The kind of the write's id.
     pub kind: IdKind,
@@ -54,7 +54,6 @@ pub struct Receipt {
 
 /// A write's response without the LSN, which is that of the receipt's record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum WriteResult {
     /// The effect of a write that is not an atomic commit.
     One(Effect),

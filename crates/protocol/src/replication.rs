@@ -44,6 +44,7 @@
 //! An RW with an RDMA device adds the object `fabric` to `welcome`. Its `mtus` has the MTU of each address in `verbs`.
 
 pub mod layers;
+pub mod standby;
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -128,6 +129,21 @@ pub struct Member {
     /// Whether it counts toward the commit quorum: any promotion without it would know that it is missing
     /// (E4).
     pub counts: bool,
+}
+
+const UNKNOWN_PREFIX: &str = "unknown-";
+
+/// Stands in a member list for the address of `node`, which the list's holder does not know (F24).
+///
+/// It has no port, so programs fail to connect to it, without a name lookup. They then treat the member
+/// as unreachable. An empty address would instead read as "there is no previous RW to fence".
+pub fn unknown_address(node: Uuid) -> String {
+    format!("{UNKNOWN_PREFIX}{node}")
+}
+
+/// Whether `address` is a result of [`unknown_address`].
+pub fn is_unknown_address(address: &str) -> bool {
+    address.starts_with(UNKNOWN_PREFIX) && !address.contains(':')
 }
 
 /// The member list, as an RW persisted it. A later list supersedes an earlier one.

@@ -1,13 +1,15 @@
 //! Request ids, by which the RW recognizes the repetition of a write (I1).
 
+mod attempt;
+
 use crate::{Seqno, ShardName};
+pub use attempt::WriteAttempt;
 
 /// The maximum length of an id that an application chooses.
 pub const CHOSEN_BYTES_MAX: usize = 255;
 
 /// What all attempts of one write have in common.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum RequestId {
     /// A random number that a client library uses for one call.
     Generated(u128),

@@ -11,7 +11,6 @@ pub const HEADS_MAX: usize = 8192;
 
 /// One change to one shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ShardWrite {
     /// The shard.
     pub shard: ShardName,
@@ -23,7 +22,6 @@ pub struct ShardWrite {
 
 /// What a [`ShardWrite`] does.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Action {
     /// Adds an entry after the head, or at 0 in a new shard.
     Append(Bytes),
@@ -39,7 +37,6 @@ pub enum Action {
 
 /// What a [`ShardWrite`] requires of its shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Precondition {
     /// It is deleted, or was never written.
     Absent,

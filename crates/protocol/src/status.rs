@@ -25,7 +25,7 @@ pub use diagnose::cluster_problems;
 pub use disk::DiskStatus;
 pub use embedded::{EmbeddedReplica, EmbeddedStatus};
 pub use erasure::ErasureStatus;
-pub use failover::{ElectionFloor, FailoverStatus, LogPosition, Tolerance};
+pub use failover::{Absence, ElectionFloor, FailoverStatus, LogPosition, Tolerance};
 pub use health::{ClockJump, ElectionStatus, HealthStatus};
 pub use history::HistoryStatus;
 pub use memory::MemoryStatus;

@@ -11,7 +11,7 @@ use headwater_protocol::replication::ReplicationPosition;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, StepKind, Violation};
 use headwater_timestamp::Layout;
-use headwater_wal::{AnyRecord, LogCopy, Received, Receiver, RecentLog, Record, Unverified};
+use headwater_wal::{LogCopy, Received, Receiver, RecentLog, Record, Unverified};
 use thiserror::Error;
 
 use crate::lease::table::ReceivedTable;
@@ -32,7 +32,6 @@ const UNVERIFIED_MAX: Duration = Duration::from_secs(1);
 
 /// Why a link cannot be followed any further.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum ApplyError {
     /// Bytes below the tail keep failing verification, and must be fetched again (S2).
     #[error("invalid record in the ring buffer: {0}")]
@@ -79,7 +78,7 @@ pub struct Held {
     /// The last applied record.
     pub applied: LastRecord,
     /// The records after it.
-    pub pending: VecDeque<Received<AnyRecord>>,
+    pub pending: VecDeque<Received>,
 }
 
 impl Held {
@@ -263,16 +262,17 @@ impl Applier {
                     }
                     if let Some(table) = &self.table {
                         match record.record.plain() {
-                            AnyRecord::V1(Record::Change(change)) => table.stamp(
+                            Record::Change(change) => table.stamp(
                                 change,
                                 record.end,
                                 (self.last_expiry <= self.held.applied.lsn).then_some(log),
                             ),
-                            AnyRecord::V1(Record::EpochStart(..) | Record::Close)
-                            | AnyRecord::Format
-                            | AnyRecord::Format4
-                            | AnyRecord::Erasure => {}
-                            AnyRecord::Commit(steps) => {
+                            Record::EpochStart(..)
+                            | Record::Close
+                            | Record::Format
+                            | Record::Format4
+                            | Record::Erasure => {}
+                            Record::Commit(steps) => {
                                 if steps.first().is_some_and(|step| step.kind == StepKind::Expire) {
                                     self.last_expiry = record.end;
                                 }
@@ -328,10 +328,10 @@ impl Applier {
 
 /// S3, checked in release builds too: a replica has no undo, so it must stop rather than apply a wrong record.
 #[inline]
-fn assert_may_apply(record: &Received<AnyRecord>, applied: Lsn, verified: Lsn, committed: Lsn) {
+fn assert_may_apply(record: &Received, applied: Lsn, verified: Lsn, committed: Lsn) {
     #[cold]
     #[inline(never)]
-    fn fail(record: &Received<AnyRecord>, applied: Lsn, verified: Lsn, committed: Lsn) -> ! {
+    fn fail(record: &Received, applied: Lsn, verified: Lsn, committed: Lsn) -> ! {
         panic!(
             "the apply gate (S3) rejects the record from LSN {} to {}: the log is applied up to {applied}, \
              verified up to {verified} and committed up to {committed}. This is a bug; please report it",
@@ -345,7 +345,7 @@ fn assert_may_apply(record: &Received<AnyRecord>, applied: Lsn, verified: Lsn, c
 }
 
 fn apply(
-    received: Received<AnyRecord>,
+    received: Received,
     log: &ShardLog,
     consistency_point: Lsn,
     selection: Option<&Selection>,
@@ -354,7 +354,7 @@ fn apply(
     // Only an embedded replica has a selection. It serves no entry metadata, and never becomes the RW, so it
     // stores neither times nor receipts.
     let applier = log.record(lsn, selection.is_none().then_some(time_ms));
-    let apply = |record: AnyRecord| {
+    let apply = |record: Record| {
         record.apply_with(if lsn <= consistency_point { applier.replaying() } else { applier })
     };
     let applied = match selection {

@@ -37,6 +37,7 @@ mod backoff;
 
 pub use apply::{Applier, ApplyError, Held};
 pub use backoff::Backoff;
+pub use contact::Contact;
 pub use partial::may_be_trimmed;
 pub use pipeline::ApplyPipeline;
 pub use positions::Positions;
@@ -47,12 +48,6 @@ pub use read::strong::Arrival;
 pub use seeds::SeedAddresses;
 pub use state::ReplicaState;
 pub use stream::{LinkEnd, LogStream};
+pub use switch::{Switch, Switcher, TransportStatus};
 pub use tracking::PrefixBarrier;
 pub use upstream::Upstream;
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::contact::Contact;
-    pub use crate::switch::{Switch, Switcher, TransportStatus};
-}

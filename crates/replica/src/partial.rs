@@ -6,7 +6,7 @@
 use headwater_protocol::embedded::Selection;
 use headwater_protocol::{Seqno, ShardName};
 use headwater_shard_log::{Change, ShardLog, Violation};
-use headwater_wal::{AnyRecord, Record};
+use headwater_wal::Record;
 
 /// Whether the RW may have entries below `lo` in a shard that holds `[lo, head]` here.
 #[inline]
@@ -17,19 +17,19 @@ pub fn may_be_trimmed(selection: &Selection, lo: Seqno, head: Seqno) -> bool {
 /// Passes the selected part of `record` to `apply`, and then trims its shards.
 pub(crate) fn apply_selected(
     selection: &Selection,
-    mut record: AnyRecord,
+    mut record: Record,
     log: &ShardLog,
-    apply: impl FnOnce(AnyRecord) -> Result<(), Violation>,
+    apply: impl FnOnce(Record) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
     match &mut record {
-        AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
+        Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. }) => {
             if !selection.includes(shard.as_str()) {
                 return Ok(());
             }
             let shard = shard.clone();
             apply(record).map(|()| trim(selection, log, &shard))
         }
-        AnyRecord::Commit(steps) => {
+        Record::Commit(steps) => {
             steps.retain(|step| selection.includes(step.shard.as_str()));
             let shards: Vec<ShardName> = steps.iter().map(|step| step.shard.clone()).collect();
             apply(record).map(|()| shards.iter().for_each(|shard| trim(selection, log, shard)))

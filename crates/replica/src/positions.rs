@@ -10,7 +10,6 @@ use headwater_protocol::Lsn;
 use headwater_timestamp::Position;
 
 /// The RO's log positions. They outlive any one link to the RW.
-#[non_exhaustive]
 pub struct Positions {
     /// The applied LSN. It advances only at or after the consistency point.
     pub applied: Position,

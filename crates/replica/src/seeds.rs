@@ -1,7 +1,6 @@
 //! Seed addresses for finding the RW: the configured addresses and the member list.
 
-use headwater_protocol::internal::is_unknown_address;
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::{Members, is_unknown_address};
 use uuid::Uuid;
 
 /// Addresses of nodes, of which any may be the RW or know it.

@@ -14,7 +14,6 @@ use crate::contact::Contact;
 use crate::{Positions, ReadStats, Upstream};
 
 /// A replica's shards, its positions and its link.
-#[non_exhaustive]
 pub struct ReplicaState {
     /// The shards.
     pub log: Arc<ShardLog>,

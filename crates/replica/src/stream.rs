@@ -32,7 +32,6 @@ const CLOCK_ECHO: usize = progress::CLOCK_ECHO - progress::RECEIVED;
 
 /// Why a link has ended.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum LinkEnd {
     #[error("this node is stopping")]

@@ -6,12 +6,12 @@ mod trials;
 
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::{RdmaFault, StandbyLink, Superseded, Unavailable, transport_of};
-use headwater_attach::{Attached, Peer};
+use headwater_attach::{Attached, Peer, RdmaFault, StandbyLink, Superseded, Unavailable, transport_of};
 use headwater_protocol::Epoch;
-use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
+use headwater_protocol::rdma_fallback::{RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::region;
 use headwater_protocol::replication::Transport;
+use headwater_protocol::replication::standby::RDMA_FALLBACK;
 use headwater_rdma::Link;
 use tracing::warn;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use headwater_protocol::Lsn;
 use headwater_rdma::Transport;
 use headwater_shard_log::{Change, Step, StepKind};
-use headwater_wal::{AnyRecord, Record};
+use headwater_wal::Record;
 use parking_lot::RwLock;
 
 use crate::{ReplicaState, Upstream};
@@ -43,27 +43,26 @@ impl Tracking {
 
     /// Stamps a received record, committed or not.
     #[inline]
-    pub(crate) fn stamp(&self, record: &AnyRecord, lsn: Lsn) {
+    pub(crate) fn stamp(&self, record: &Record, lsn: Lsn) {
         for tracked in self.prefixes.iter().filter(|tracked| touches(record, &tracked.prefix)) {
             tracked.touched.fetch_max(lsn.get(), Ordering::Release);
         }
     }
 }
 
-fn touches(record: &AnyRecord, prefix: &str) -> bool {
+fn touches(record: &Record, prefix: &str) -> bool {
     // T7: any expiry can fail the prefix conditions with earlier LSNs, so reads must report a later one.
     let is_under = |step: &Step| step.shard.as_str().starts_with(prefix) || step.kind == StepKind::Expire;
     match record.plain() {
-        AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
+        Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. }) => {
             shard.as_str().starts_with(prefix)
         }
-        AnyRecord::Commit(steps) => steps.iter().any(is_under),
+        Record::Commit(steps) => steps.iter().any(is_under),
         _ => true,
     }
 }
 
 /// Shows that a prefix is unchanged, on whichever link the replica has.
-#[non_exhaustive]
 pub struct PrefixBarrier {
     prefix: String,
     link: RwLock<Option<Link>>,

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use headwater_protocol::Lsn;
 use headwater_shard_log::Change;
 use headwater_timestamp::{Position, Reached};
-use headwater_wal::{AnyRecord, Received, Record};
+use headwater_wal::{Received, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Fewer unapplied changes have no index. With the default slots, they delay at most 0.4 % of the unrelated heads.
@@ -66,7 +66,7 @@ impl Unapplied {
     }
 
     /// Indexes `pending`, which are all received records after `applied`.
-    pub(crate) fn cover(&self, applied: Lsn, pending: &VecDeque<Received<AnyRecord>>) {
+    pub(crate) fn cover(&self, applied: Lsn, pending: &VecDeque<Received>) {
         let Some(end) = pending.back().map(|record| record.end) else { return };
         let before = self.runs.load();
         if before.last().is_some_and(|last| last.end == end) {
@@ -102,24 +102,21 @@ pub(crate) fn is_far_ahead(lsn: Lsn, applied: Lsn) -> bool {
 }
 
 /// The number of changes that a record counts for.
-pub(crate) fn changes(record: &AnyRecord) -> usize {
+pub(crate) fn changes(record: &Record) -> usize {
     match record.plain() {
-        AnyRecord::Commit(steps) => steps.len(),
+        Record::Commit(steps) => steps.len(),
         _ => 1,
     }
 }
 
 /// Visits the shards that the RW stamps for `record`.
-fn for_each_shard(record: &AnyRecord, mut visit: impl FnMut(&str)) {
+fn for_each_shard(record: &Record, mut visit: impl FnMut(&str)) {
     match record.plain() {
-        AnyRecord::V1(Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. })) => {
+        Record::Change(Change::Append { shard, .. } | Change::Truncate { shard, .. }) => {
             visit(shard.as_str());
         }
-        AnyRecord::Commit(steps) => steps.iter().for_each(|step| visit(step.shard.as_str())),
-        AnyRecord::V1(Record::EpochStart(..) | Record::Close)
-        | AnyRecord::Format
-        | AnyRecord::Format4
-        | AnyRecord::Erasure => {}
+        Record::Commit(steps) => steps.iter().for_each(|step| visit(step.shard.as_str())),
+        Record::EpochStart(..) | Record::Close | Record::Format | Record::Format4 | Record::Erasure => {}
         other => unreachable!("a record of format {} needs its shards indexed", other.format()),
     }
 }

@@ -12,7 +12,6 @@ use crate::{Principal, Users};
 type Close = Box<dyn FnOnce() + Send>;
 
 /// The permissions with which a connection was opened. They are checked for as long as this exists.
-#[non_exhaustive]
 pub struct Access {
     principal: Principal,
     replicates: bool,
@@ -47,12 +46,12 @@ impl Access {
     /// The user's current permissions, if they include all the shards.
     fn with_same_shards(&self, users: &Users) -> Option<Principal> {
         let now = users.principal(&self.principal.name)?;
-        self.principal.prefixes().all(|prefix| now.can_access(prefix.as_bytes())).then_some(now)
+        self.principal.prefixes.iter().all(|prefix| now.can_access(prefix.as_bytes())).then_some(now)
     }
 
     fn is_granted(&self, users: &Users) -> bool {
         self.with_same_shards(users)
-            .is_some_and(|now| now.role >= self.principal.role && (!self.replicates || users.may_embed(&now)))
+            .is_some_and(|now| now.role >= self.principal.role && (!self.replicates || now.may_embed()))
     }
 
     fn revoke_unless_granted(&self, users: &Users) {

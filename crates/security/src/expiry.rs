@@ -37,7 +37,6 @@ impl Validity {
 }
 
 /// Watches the expiry date of a PEM file of certificates. The code that uses the file reports if it is invalid.
-#[non_exhaustive]
 pub struct CertificateExpiry {
     path: PathBuf,
     select: Select,

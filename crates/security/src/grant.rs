@@ -3,10 +3,6 @@
 use headwater_protocol::text::Name;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-/// [`Principal::shards`](crate::Principal::shards) is one string, so this Unicode noncharacter precedes each of several
-/// prefixes there.
-const SEPARATOR: char = '\u{ffff}';
-
 /// One prefix, which is empty for all shards, or a list.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "expected a prefix or a list of prefixes, in quotes")]
@@ -45,9 +41,6 @@ impl Grant {
             all @ [_, _, ..] if all.iter().any(String::is_empty) => {
                 Err("the empty prefix grants all shards, so it cannot be combined with others")
             }
-            all if all.iter().any(|prefix| prefix.contains(SEPARATOR)) => {
-                Err("a prefix must not contain U+FFFF")
-            }
             _ => Ok(()),
         }
     }
@@ -66,21 +59,11 @@ impl Grant {
         })
     }
 
-    /// Sorts the prefixes, drops those that another includes, and joins them.
-    pub(crate) fn encode(&self) -> String {
+    /// The prefixes in order, without those that another includes.
+    pub(crate) fn disjoint(&self) -> Vec<String> {
         let mut prefixes = self.prefixes().to_vec();
         prefixes.sort();
         prefixes.dedup_by(|later, kept| later.starts_with(kept.as_str()));
-        match &prefixes[..] {
-            [one] => one.clone(),
-            several => several.iter().map(|prefix| format!("{SEPARATOR}{prefix}")).collect(),
-        }
+        prefixes
     }
-}
-
-/// The inverse of [`Grant::encode`].
-#[inline]
-pub(crate) fn decode(shards: &str) -> impl Iterator<Item = &str> {
-    let (list, count) = shards.strip_prefix(SEPARATOR).map_or((shards, 1), |list| (list, usize::MAX));
-    list.splitn(count, SEPARATOR)
 }

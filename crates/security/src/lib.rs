@@ -56,9 +56,3 @@ pub use tls::Certificate;
 #[cfg(feature = "server")]
 pub use users::{Challenge, User, Users, UsersFile, WrongSecret};
 pub use wire::{Wire, send_vectored};
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::wire::encode_for;
-}

@@ -2,8 +2,6 @@ use headwater_protocol::Error;
 use headwater_protocol::text::Name;
 use serde::{Deserialize, Serialize};
 
-use crate::grant;
-
 /// A user's permissions. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -11,6 +9,9 @@ pub enum Role {
     /// Read, watch, list, and view status and metrics.
     #[serde(alias = "Reader", alias = "READER")]
     Reader,
+    /// Also run an embedded replica.
+    #[serde(alias = "Replica", alias = "REPLICA")]
+    Replica,
     /// Also write.
     #[serde(alias = "Writer", alias = "WRITER")]
     Writer,
@@ -26,33 +27,31 @@ pub struct Principal {
     pub name: String,
     /// The user's role.
     pub role: Role,
-    /// The prefix of the shards that the user can access; empty for all shards. Several prefixes are encoded in it, so
-    /// read it through [`Principal::prefixes`].
-    pub shards: String,
+    /// The prefixes of the shards that the user can access, sorted and disjoint. The empty prefix stands for all shards.
+    pub prefixes: Vec<String>,
 }
 
 impl Principal {
     /// The principal of every client when authentication is off. It has full access.
     pub fn unrestricted() -> Principal {
-        Principal { name: String::new(), role: Role::Admin, shards: String::new() }
+        Principal { name: String::new(), role: Role::Admin, prefixes: vec![String::new()] }
     }
 
     /// Whether the user may attach as an RO, which receives all shards.
     pub fn may_attach(&self) -> bool {
-        self.role == Role::Admin && self.shards.is_empty()
+        self.role == Role::Admin && self.can_access(b"")
     }
 
-    /// The prefixes of the shards that the user can access: at least one, sorted and disjoint.
-    #[inline]
-    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        grant::decode(&self.shards)
+    /// Whether the user may run an embedded replica, which receives the log of all shards.
+    pub fn may_embed(&self) -> bool {
+        self.role >= Role::Replica && self.can_access(b"")
     }
 
     /// Whether the user can access a shard, or all with a prefix.
     #[inline]
     pub fn can_access(&self, name: &[u8]) -> bool {
         // `memcmp` can be very slow on the dangling pointer of an empty string.
-        self.shards.is_empty() || self.prefixes().any(|prefix| name.starts_with(prefix.as_bytes()))
+        self.prefixes.iter().any(|prefix| prefix.is_empty() || name.starts_with(prefix.as_bytes()))
     }
 
     /// The parts of `prefix` that the user can access, sorted and disjoint. Returns [`Error::Denied`] if there are none.
@@ -60,7 +59,7 @@ impl Principal {
         if self.can_access(prefix.as_bytes()) {
             return Ok(vec![prefix.into()]);
         }
-        let parts = Vec::from_iter(self.prefixes().filter(|own| own.starts_with(prefix)).map(String::from));
+        let parts = Vec::from_iter(self.prefixes.iter().filter(|own| own.starts_with(prefix)).cloned());
         if parts.is_empty() { Err(self.inaccessible()) } else { Ok(parts) }
     }
 
@@ -85,7 +84,8 @@ impl Principal {
 
     #[cold]
     fn inaccessible(&self) -> Error {
-        let prefixes = Vec::from_iter(self.prefixes().map(|prefix| Name(prefix).to_string())).join(" or ");
+        let prefixes =
+            Vec::from_iter(self.prefixes.iter().map(|prefix| Name(prefix).to_string())).join(" or ");
         Error::Denied(format!("user {} can access only shards with the prefix {prefixes}", Name(&self.name)))
     }
 }
@@ -95,6 +95,7 @@ impl Role {
     pub fn name(self) -> &'static str {
         match self {
             Role::Reader => "reader",
+            Role::Replica => "replica",
             Role::Writer => "writer",
             Role::Admin => "admin",
         }

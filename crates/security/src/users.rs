@@ -35,27 +35,13 @@ pub struct Users {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with `role` and `password`")]
 pub struct User {
-    role: StoredRole,
+    role: Role,
     #[serde(default, deserialize_with = "Grant::deserialize_checked", skip_serializing_if = "Grant::is_all")]
     shards: Grant,
     password: Verifier,
     /// Further cluster secrets during a rotation, with the salt of `password`.
     #[serde(skip)]
     also_accepted: Vec<Verifier>,
-}
-
-/// A role in the users file. [`Role`] is exhaustive, so a [`Principal`] has `replica` as a reader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum StoredRole {
-    #[serde(alias = "Reader", alias = "READER")]
-    Reader,
-    #[serde(alias = "Writer", alias = "WRITER")]
-    Writer,
-    #[serde(alias = "Admin", alias = "ADMIN")]
-    Admin,
-    #[serde(alias = "Replica", alias = "REPLICA")]
-    Replica,
 }
 
 /// Authentication failed. It does not reveal whether the user exists.
@@ -102,8 +88,12 @@ impl Users {
         let mut hash = Context::new(&SHA256);
         let listed = self.listed.as_ref().map(Watched::get);
         for (name, user) in listed.iter().flat_map(|listed| listed.iter()) {
-            let shards = user.shards.encode();
-            for part in [name.as_bytes(), user.role_name().as_bytes(), shards.as_bytes(), &user.password.salt]
+            // Nodes of all supported releases must compute the same digest.
+            let shards: String = match &user.shards.disjoint()[..] {
+                [one] => one.clone(),
+                several => several.iter().map(|prefix| format!("\u{ffff}{prefix}")).collect(),
+            };
+            for part in [name.as_bytes(), user.role.name().as_bytes(), shards.as_bytes(), &user.password.salt]
             {
                 hash.update(&(part.len() as u64).to_le_bytes());
                 hash.update(part);
@@ -125,12 +115,6 @@ impl Users {
         Challenge::start(user, principal, client_first)
     }
 
-    /// Whether an authenticated user may run an embedded replica, which receives the log of all shards.
-    pub fn may_embed(&self, principal: &Principal) -> bool {
-        principal.shards.is_empty()
-            && (principal.role > Role::Reader || self.look_up(&principal.name).0.is_replica())
-    }
-
     /// Stands in for an unknown user. Like a real user's salt, its salt is the same on every node with this users file.
     fn decoy(&self, name: &str) -> User {
         // Only a client that knows all names knows all salts. Deriving the salt from a secret would allow offline guessing.
@@ -138,7 +122,7 @@ impl Users {
             listed.get().values().flat_map(|user| user.password.salt.clone()).collect()
         };
         let password = Verifier::decoy(&self.listed.as_ref().map_or_else(Vec::new, salts), name);
-        User { role: StoredRole::Reader, shards: Grant::default(), password, also_accepted: Vec::new() }
+        User { role: Role::Reader, shards: Grant::default(), password, also_accepted: Vec::new() }
     }
 
     fn look_up(&self, name: &str) -> (User, Option<Principal>) {
@@ -155,11 +139,6 @@ impl Users {
 impl User {
     /// A user limited to the prefix `shards`. Only a verifier of `secret` is stored.
     pub fn new(role: Role, shards: &str, secret: &str) -> User {
-        let role = match role {
-            Role::Reader => StoredRole::Reader,
-            Role::Writer => StoredRole::Writer,
-            Role::Admin => StoredRole::Admin,
-        };
         User {
             role,
             shards: Grant::One(shards.into()),
@@ -168,14 +147,8 @@ impl User {
         }
     }
 
-    /// A user that can read all shards, also through an embedded replica.
-    pub fn replica(secret: &str) -> User {
-        User { role: StoredRole::Replica, ..User::new(Role::Reader, "", secret) }
-    }
-
     /// Replaces the user's prefixes, or says why they are invalid.
     pub fn with_prefixes(self, prefixes: &[String]) -> Result<User, &'static str> {
-        // Earlier releases cannot read a list.
         let shards =
             if let [one] = prefixes { Grant::One(one.clone()) } else { Grant::List(prefixes.into()) };
         shards.check()?;
@@ -192,14 +165,9 @@ impl User {
         self.shards.warnings()
     }
 
-    /// Whether the role is `replica`.
-    pub fn is_replica(&self) -> bool {
-        self.role == StoredRole::Replica
-    }
-
-    /// The role's name in the users file.
-    pub fn role_name(&self) -> &'static str {
-        if self.is_replica() { "replica" } else { self.principal("").role.name() }
+    /// The user's role.
+    pub fn role(&self) -> Role {
+        self.role
     }
 
     /// The user's table in the users file.
@@ -209,12 +177,7 @@ impl User {
 
     /// The user's permissions.
     pub fn principal(&self, name: &str) -> Principal {
-        let role = match self.role {
-            StoredRole::Reader | StoredRole::Replica => Role::Reader,
-            StoredRole::Writer => Role::Writer,
-            StoredRole::Admin => Role::Admin,
-        };
-        Principal { name: name.into(), role, shards: self.shards.encode() }
+        Principal { name: name.into(), role: self.role, prefixes: self.shards.disjoint() }
     }
 }
 

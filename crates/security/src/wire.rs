@@ -105,6 +105,15 @@ impl Wire {
     pub fn shutdown(&self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Both)
     }
+
+    /// Appends to `outgoing` the bytes that writing `parts` would send. The caller must send them in order, and be the
+    /// connection's only writer.
+    pub fn encode(&self, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<()> {
+        match &self.tls {
+            None => parts.iter().try_for_each(|part| outgoing.write_all(part)),
+            Some(tls) => tls.encrypt(parts, outgoing),
+        }
+    }
 }
 
 impl Read for &Wire {
@@ -137,15 +146,6 @@ impl Write for &Wire {
 pub fn send_vectored(socket: &impl AsFd, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let parts = &parts[..parts.len().min(libc::UIO_MAXIOV as usize)];
     socket2::SockRef::from(socket).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL)
-}
-
-/// Appends to `outgoing` the bytes that writing `parts` would send. The caller must send them in order, and be the
-/// connection's only writer.
-pub fn encode_for(wire: &Wire, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<()> {
-    match &wire.tls {
-        None => parts.iter().try_for_each(|part| outgoing.write_all(part)),
-        Some(tls) => tls.encrypt(parts, outgoing),
-    }
 }
 
 impl Read for Wire {

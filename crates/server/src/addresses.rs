@@ -1,9 +1,7 @@
 //! Removes the stored addresses that a moved or copied node must not use (F24).
 
-use headwater_failover::internal::StartingNode;
+use headwater_failover::StartingNode;
 use headwater_node::Host;
-use headwater_node::internal::configured_addresses;
-use headwater_wal::internal::{is_copied, replace_members};
 use headwater_wal::{DataDir, OpenError};
 use tracing::warn;
 
@@ -17,9 +15,9 @@ pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<boo
         id: dir.node(),
         name: &host.common.name,
         address: &host.address,
-        configured: configured_addresses(host),
+        configured: &host.configured_addresses,
         has_peers: config.ro.peers().next().is_some(),
-        is_copy: is_copied(dir),
+        is_copy: dir.is_copied(),
     };
     let stored = dir.members_with_formats()?;
     let confirmed = node.confirm_addresses(&stored.value);
@@ -34,6 +32,6 @@ pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<boo
             "this node has a new address; finding the members only through `peers`, `rw` and etcd"
         );
     }
-    replace_members(dir, &stored.with(confirmed))?;
+    dir.replace_members(&stored.with(confirmed))?;
     Ok(may_be_in_drill)
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use headwater_archive::Archive;
+use headwater_node::check_host;
 use headwater_node::config::ConfigError;
-use headwater_node::internal::check_host;
 use tracing::warn;
 
 use crate::Program;

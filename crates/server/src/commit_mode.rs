@@ -1,12 +1,10 @@
 //! Finds the default commit mode with which this node starts an epoch (F21).
 
 use headwater_failover::commit_mode::{EpochMode, implied_setting};
-use headwater_failover::internal::{addresses_to_ask, voters_may_elect};
+use headwater_failover::{addresses_to_ask, voters_may_elect};
 use headwater_node::Host;
-use headwater_node::internal::configured_addresses;
 use headwater_protocol::replication::Member;
 use headwater_protocol::{CommitMode, Epoch};
-use headwater_wal::internal::restored_mode;
 use headwater_wal::{DataDir, LogState, OpenError};
 use tracing::warn;
 
@@ -16,7 +14,7 @@ use crate::peers::Peers;
 /// The mode that this node's files and settings give.
 pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
     let list = dir.members_with_formats()?;
-    let restored = restored_mode(dir)?;
+    let restored = dir.restored_mode()?;
     let stored = dir.quorum_commit()?.or(restored.map(|restored| restored.mode));
     let own = EpochMode::of(
         stored,
@@ -39,7 +37,7 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     let members = dir.members()?;
     let others = members.others(dir.node(), &host.address).filter(|member| member.node != previous);
     let others = Vec::from_iter(others);
-    let addresses = addresses_to_ask(others.iter().copied(), configured_addresses(host));
+    let addresses = addresses_to_ask(others.iter().copied(), &host.configured_addresses);
     let responses = host.control().block_on(Peers::of(host).views(&addresses));
     let response_of = |member: &Member| {
         responses.iter().find(|peer| peer.id == member.node || peer.address == member.address)

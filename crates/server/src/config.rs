@@ -8,17 +8,15 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headwater_failover::internal::Elections;
+use headwater_failover::Elections;
 use headwater_http::ApiOptions;
-use headwater_node::config::{Common, ConfigError, Switch};
-use headwater_node::internal::settings::{
-    BUSY_POLL_MAX, Declaration, HostSettings, Settings, declare_settings, duration_or_off, load_declared,
-    off_or_within, show_duration, show_duration_or_off,
+use headwater_node::config::{
+    BUSY_POLL_MAX, Common, ConfigError, Declaration, Settings, Switch, declare_settings, duration_or_off,
+    load_declared, off_or_within, show_duration, show_duration_or_off,
 };
 use headwater_node::memory::Quota;
 use headwater_protocol::CommitMode;
-use headwater_protocol::internal::ElectionMethod;
-use headwater_rw_node::internal::set_election_method;
+use headwater_protocol::election::ElectionMethod;
 use headwater_settings::{Given, de, list, switch};
 
 use crate::Program;
@@ -213,8 +211,6 @@ declare_settings! {
         #[serde(flatten)]
         pub(crate) common: Common = Settings::defaults(),
         #[serde(flatten)]
-        pub(crate) host: HostSettings = Settings::defaults(),
-        #[serde(flatten)]
         pub(crate) rw: headwater_rw_node::Config = Settings::defaults(),
         #[serde(flatten)]
         pub(crate) ro: headwater_ro_node::Config = Settings::defaults(),
@@ -226,7 +222,6 @@ fn declarations() -> Vec<&'static Declaration> {
     let structs = [
         Config::DECLARATIONS,
         Common::DECLARATIONS,
-        HostSettings::DECLARATIONS,
         headwater_rw_node::Config::DECLARATIONS,
         headwater_ro_node::Config::DECLARATIONS,
     ];
@@ -259,7 +254,7 @@ impl Config {
         config.only_checks = only_checks;
         config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
         let method = config.elections().map(|elections| elections.method);
-        set_election_method(&mut config.rw, method);
+        config.rw.election_method = method;
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }
@@ -297,7 +292,6 @@ impl Config {
     /// Checks each value, and the rules that involve several settings.
     fn validate(&self, given: &Given) -> Result<(), ConfigError> {
         self.common.validate()?;
-        self.host.check_each()?;
         self.ro.check_each()?;
         self.check_each()?;
         // `anonymous = off` is parsed as `local`. Without a secret, that would accept unauthenticated clients.
@@ -325,7 +319,7 @@ impl Config {
                     .into(),
             ));
         }
-        if let Some(why) = self.host.rdma_tos.and(self.why_no_rdma()) {
+        if let Some(why) = self.common.rdma_tos.and(self.why_no_rdma()) {
             return Err(ConfigError(format!("rdma_tos: has no effect, because {why}")));
         }
         if self.offload_above.is_some()

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 pub(crate) use headwater_coordination::Affiliation;
-use headwater_coordination::internal::{allow_unfenced_preemption, count_etcd_members};
 use headwater_coordination::{
     Coordinator, DEFAULT_TTL, Error, Holder, Holding, Leadership, Member, NotAcquired, Security,
 };
@@ -18,7 +17,7 @@ use headwater_failover::NodeRole;
 use headwater_failover::election::{self, Fault, Position};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
-use headwater_protocol::internal::EtcdMembers;
+use headwater_protocol::election::EtcdMembers;
 use headwater_protocol::status::{ElectionFloor, HealthStatus};
 use headwater_rw_node::{HeldLease, LeaderLease};
 use headwater_wal::DataDir;
@@ -71,7 +70,7 @@ impl Coordination {
         let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
         let mut coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
         if config.elections().is_some() {
-            coordinator = allow_unfenced_preemption(coordinator);
+            coordinator = coordinator.allow_unfenced_preemption();
         }
         coordinator.set_affiliation(Affiliation::Joining);
         let node = dir.map_or_else(Uuid::new_v4, |dir| dir.node());
@@ -177,7 +176,7 @@ impl Coordination {
                 continue;
             }
             let known = self.etcd_members.lock().as_ref().map(|members| members.total);
-            let counted = count_etcd_members(&self.coordinator, known).await;
+            let counted = self.coordinator.count_etcd_members(known).await;
             *self.etcd_members.lock() = counted;
         }
     }

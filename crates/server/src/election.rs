@@ -12,11 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::PromotionError;
-use headwater_failover::NodeView;
 use headwater_failover::election::{Elector, Fault, Position};
-use headwater_failover::internal::{Elections, Incumbent, stall_timeout};
 use headwater_failover::promotion::Request;
-use headwater_node::internal::set_failover_probe;
+use headwater_failover::{Elections, Incumbent, NodeView, stall_timeout};
 use headwater_node::{Current, Host, Stop};
 use headwater_protocol::Epoch;
 use headwater_protocol::status::{ElectionFloor, ElectionStatus};
@@ -52,7 +50,7 @@ impl Failover {
     pub(crate) fn new(config: &Config, host: &Host, etcd: Option<Arc<Coordination>>) -> Arc<Failover> {
         let elections = config.elections();
         let probed = etcd.clone();
-        set_failover_probe(&host.current, move |health| {
+        host.current.set_failover_probe(move |health| {
             health.election_method = elections.map(|elections| elections.method);
             if let Some(etcd) = &probed {
                 etcd.report(health);

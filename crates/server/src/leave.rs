@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::{ControlPlane, run_promotion};
-use headwater_failover::NodeRole;
-use headwater_failover::internal::can_hand_over;
 use headwater_failover::promotion::{Mode, Request};
+use headwater_failover::{NodeRole, can_hand_over};
 use headwater_protocol::Epoch;
 use tokio::sync::Mutex;
 use tokio::time::sleep;

@@ -35,20 +35,17 @@ use headwater_failover::leader_lease::lease_wait_start;
 use headwater_failover::startup::distrusts_commit;
 use headwater_forward::Forwarder;
 use headwater_node::config::{ConfigError, Fsync, Switch};
-use headwater_node::internal::{
-    defer_readiness, set_configured_addresses, set_forwarder, set_voter_settings, start_host,
-};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord, Lsn};
 use headwater_ro_node::{DurableLog, Ended, InitialState, RoError};
-use headwater_rw_node::internal::{EpochEnd, FinalState, serve_epoch};
+use headwater_rw_node::{EpochEnd, FinalState, serve_epoch};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::layers::LayerStore;
 use headwater_wal::{
-    AnyRecord, DataDir, EpochOptions, LogIdentity, LogState, OpenError, Recovered, RecoveredState,
-    turn_direct_io_off, turn_flushing_off,
+    DataDir, EpochOptions, LogIdentity, LogState, OpenError, Recovered, RecoveredState, turn_direct_io_off,
+    turn_flushing_off,
 };
 use nix::sys::signal::{SigSet, Signal};
 use tracing::{error, info, warn};
@@ -122,7 +119,7 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
 enum Role {
     /// With the commit mode that an operator has requested for this epoch.
     Rw(LogState, EpochOptions, Option<CommitMode>),
-    Ro(InitialState<AnyRecord>),
+    Ro(InitialState),
 }
 
 fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError> {
@@ -142,14 +139,14 @@ fn run(program: Program, config: Config, limits: &Limits) -> Result<(), RunError
     if config.direct_io == Switch::Off {
         turn_direct_io_off();
     }
-    let (mut host, server, endpoints) = start_host(config.common.clone(), config.host.clone())?;
+    let (mut host, server, endpoints) = Host::start(config.common.clone())?;
     host.set_memory(memory::budget(&config, limits));
     let configured = config.ro.rw().into_iter().chain(config.ro.peers());
-    set_configured_addresses(&mut host, configured.map(str::to_owned).collect());
-    set_voter_settings(&mut host, config.voter_settings());
+    host.configured_addresses = configured.map(str::to_owned).collect();
+    host.voter_settings = config.voter_settings();
     let forwarder = Arc::new(Forwarder::new(&host));
-    set_forwarder(&mut host, forwarder);
-    defer_readiness(&mut host);
+    host.forwarder = Some(forwarder);
+    host.defers_readiness = true;
     host.watch_certificates(config.etcd_tls_cert.as_deref(), config.etcd_tls_ca.as_deref());
     let endpoints = Listeners::start(endpoints, &host, &config);
     let dir = match config.common.data_dir() {
@@ -326,7 +323,7 @@ impl Node {
     }
 
     /// Runs the RO role. Returns the next role, or `None` if the process is stopping.
-    fn follow(&self, initial: InitialState<AnyRecord>, server: Server) -> Result<Option<Role>, RunError> {
+    fn follow(&self, initial: InitialState, server: Server) -> Result<Option<Role>, RunError> {
         let (host, role) = (&self.host, Stop::default());
         host.control().spawn(self.failover.clone().stand_by(role.clone()));
         let ended =
@@ -476,7 +473,7 @@ impl Node {
     }
 
     /// The initial state of an RO without a log.
-    fn empty(&self) -> InitialState<AnyRecord> {
+    fn empty(&self) -> InitialState {
         let kept = self.dir.clone().map(|dir| DurableLog { dir, identity: None });
         InitialState { log: self.empty_log(), ..InitialState::empty(kept, self.archive.clone()).into() }
     }
@@ -499,11 +496,7 @@ impl Node {
 }
 
 /// Applies the log's tail for an RW. Records after the last logged commit LSN may have been acknowledged (E4).
-fn apply_tail(
-    dir: &Arc<DataDir>,
-    log: Arc<ShardLog>,
-    recovered: Recovered<AnyRecord>,
-) -> Result<LogState, OpenError> {
+fn apply_tail(dir: &Arc<DataDir>, log: Arc<ShardLog>, recovered: Recovered) -> Result<LogState, OpenError> {
     let Recovered { identity, applied, tail, end, .. } = recovered;
     for received in tail {
         let lsn = received.end;

@@ -10,7 +10,7 @@ use crate::config::Config;
 pub(crate) fn budget(config: &Config, limits: &Limits) -> Memory {
     let has_archive = config.common.archive().is_some();
     let needs = Needs::new(config.rw.ring_bytes(), config.rw.entry_bytes_max() as u64, has_archive);
-    let needs = config.host.session_threads.map_or(needs, |threads| needs.with_threads(threads.get()));
+    let needs = config.common.session_threads.map_or(needs, |threads| needs.with_threads(threads.get()));
     let plan = Plan::new(config.memory_quota, limits, &needs);
     if let Some(source) = &plan.source {
         info!(bytes = plan.quota, source, "memory quota");

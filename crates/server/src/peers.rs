@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Connection, ControlPlane};
-use headwater_failover::NodeView;
-use headwater_failover::internal::addresses_to_ask;
-use headwater_node::internal::configured_addresses;
+use headwater_failover::{NodeView, addresses_to_ask};
 use headwater_node::{Current, Host};
 use headwater_protocol::Error;
 use headwater_protocol::formats::WithFormats;
@@ -47,7 +45,7 @@ impl Peers {
             identity: host.identity.clone(),
             address: host.address.clone(),
             seeds: Vec::new(),
-            configured: configured_addresses(host).to_vec(),
+            configured: host.configured_addresses.clone(),
             silent: None,
             status_timeout: STATUS_TIMEOUT,
         }

@@ -7,10 +7,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_client::{ClientError, ControlPlane};
-use headwater_failover::NodeView;
-use headwater_failover::internal::addresses_to_ask;
-use headwater_node::Host;
-use headwater_node::internal::{configured_addresses, has_service_manager, notify_service_manager};
+use headwater_failover::{NodeView, addresses_to_ask};
+use headwater_node::{Host, has_service_manager, notify_service_manager};
 use headwater_wal::DataDir;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
@@ -30,8 +28,7 @@ pub(crate) fn spawn(host: &Host, dir: Option<&DataDir>) {
     }
     // An error is ignored here, because recovery reports it.
     let has_log = dir.is_some_and(|dir| dir.has_log().unwrap_or(true));
-    let wait =
-        until_ready(Peers::of(host), host.address.clone(), configured_addresses(host).to_vec(), has_log);
+    let wait = until_ready(Peers::of(host), host.address.clone(), host.configured_addresses.clone(), has_log);
     let stop = host.stop.clone();
     host.control().spawn(async move {
         tokio::select! {

@@ -3,15 +3,13 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use headwater_failover::NodeView;
-use headwater_failover::internal::{addresses_to_ask, is_isolated};
 use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, needs_promotion, objection};
+use headwater_failover::{NodeView, addresses_to_ask, is_isolated};
 use headwater_node::Host;
-use headwater_node::internal::configured_addresses;
 use headwater_protocol::EpochStart;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::FailoverStatus;
-use headwater_wal::{AnyRecord, DataDir, Recovered, flushing_is_off};
+use headwater_wal::{DataDir, Recovered, flushing_is_off};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -82,7 +80,7 @@ async fn may_be_up(address: &str) -> bool {
 pub(crate) fn resumes(
     host: &Host,
     dir: &DataDir,
-    recovered: &Recovered<AnyRecord>,
+    recovered: &Recovered,
     quiet_since: Instant,
 ) -> Result<bool, RunError> {
     let history = &recovered.identity.history;
@@ -96,7 +94,7 @@ pub(crate) fn resumes(
     if !may_resume(&own) {
         return Ok(false);
     }
-    if is_isolated(&own, configured_addresses(host)) {
+    if is_isolated(&own, &host.configured_addresses) {
         warn!(
             "this copy of the RW knows no member's address; starting as an RO. To join its cluster, set `peers`. To use it apart from that cluster, run `headwater promote`"
         );
@@ -149,7 +147,7 @@ pub(crate) fn resumes(
 /// Polls silent members for up to `limit`. No longer: an RW whose ROs are all down must be able to start.
 async fn find_objection(host: &Host, own: &NodeView, limit: Duration) -> Option<(Objection, NodeView)> {
     // Include this node's own entry: if the data directory is a copy, the original node may respond there.
-    let mut addresses = addresses_to_ask(own.members.nodes.iter(), configured_addresses(host));
+    let mut addresses = addresses_to_ask(own.members.nodes.iter(), &host.configured_addresses);
     addresses.retain(|address| *address != host.address);
     let (peers, began) = (Peers::of(host), Instant::now());
     loop {

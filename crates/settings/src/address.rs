@@ -10,7 +10,6 @@ pub const DEFAULT_PORT: u16 = 7600;
 
 /// A parsed, unresolved address. Equality ignores letter case and the notation of an IP address.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Address<'a> {
     /// A host name or an IP address, without brackets.
     pub host: &'a str,

@@ -22,7 +22,6 @@ pub struct SettingError(String);
 
 /// Where a value comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Source {
     /// A file and a line number.
     File(PathBuf, usize),
@@ -211,16 +210,11 @@ impl Given {
         });
         Vec::from_iter(words).join(" ")
     }
-}
 
-/// Like [`Given::add_file`], for the file of another program. Adds only `keys`, which `given` must know.
-pub fn add_some_of_file(
-    given: &mut Given,
-    path: &Path,
-    text: &str,
-    keys: &[&str],
-) -> Result<(), SettingError> {
-    given.add_from_file(path, text, |key| keys.contains(&key))
+    /// Like [`Given::add_file`], for the file of another program. Adds only `keys`, which it must know.
+    pub fn add_some_of_file(&mut self, path: &Path, text: &str, keys: &[&str]) -> Result<(), SettingError> {
+        self.add_from_file(path, text, |key| keys.contains(&key))
+    }
 }
 
 /// The usual spelling of a setting's name.

@@ -26,10 +26,3 @@ pub use address::{Address, DEFAULT_PORT, address, addresses};
 #[cfg(feature = "sources")]
 pub use given::{Given, SettingError, Source};
 pub use value::{InvalidValue, bytes, duration, is_off, keyword, list, number, switch, with_argument};
-
-/// Shared between this workspace's crates, without any promise of stability.
-#[cfg(feature = "sources")]
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::given::add_some_of_file;
-}

@@ -17,7 +17,6 @@ use crate::{
 /// A [`ShardLog`] without the methods that block during a long commit. Shards and names are readable only through a
 /// [`LogView`], so a task cannot forget to wait (C3).
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct AsyncLog(pub(crate) Arc<ShardLog>);
 
 impl From<Arc<ShardLog>> for AsyncLog {
@@ -163,11 +162,21 @@ impl AsyncLog {
     pub fn downgrade(&self) -> WeakLog {
         WeakLog(Arc::downgrade(&self.0))
     }
+
+    /// Waits until a shard is deleted or a tombstone expires after `lsn`. Returns the LSN of the latest such record.
+    pub async fn deletion_after(&self, lsn: Lsn) -> Lsn {
+        loop {
+            let deletion = self.0.deletions.notified();
+            match self.0.deleted() {
+                deleted if deleted > lsn => return deleted,
+                _ => deletion.await,
+            }
+        }
+    }
 }
 
 /// Identifies an [`AsyncLog`].
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct WeakLog(Weak<ShardLog>);
 
 impl WeakLog {
@@ -184,7 +193,6 @@ impl PartialEq for WeakLog {
 }
 
 /// A feed's [`Reader`] that reads only with a view.
-#[non_exhaustive]
 pub struct FeedReader(Reader);
 
 impl FeedReader {

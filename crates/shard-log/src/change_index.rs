@@ -15,11 +15,10 @@ const GROUP_BLOCKS_MAX: usize = 128;
 
 /// Which blocks a search wants: those that meet either condition.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Wanted {
     /// One of their names has changed at or after this LSN.
     pub changed_from: Lsn,
-    /// One of their names was [scheduled](crate::internal::schedule) for a time below this.
+    /// One of their names was [scheduled](crate::schedule) for a time below this.
     pub due_before: u64,
 }
 

@@ -17,7 +17,6 @@ const SCOPE_BYTES: usize = 96;
 
 /// Upper bounds on some tombstones that have expired. The default stands for none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Expired {
     /// The latest of their deletions. A reader that has passed it has missed nothing.
     pub deletion: PackedMeta,

@@ -19,7 +19,6 @@ use headwater_protocol::{Lsn, ShardName};
 
 use crate::expiry::Keeper;
 use crate::log::free;
-use crate::log::index::changed_names;
 use crate::{PrefixWatch, ShardLog};
 pub use records::{Records, WalSource};
 use schedule::{Due, Schedule};
@@ -40,7 +39,6 @@ const SCHEDULE_BYTES_MAX: u64 = 8 << 20;
 
 /// What a read takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Effort {
     /// It visits a few shards that have just changed.
     Short,
@@ -54,7 +52,6 @@ pub enum Effort {
 
 /// The result of one read.
 #[derive(Default, Debug)]
-#[non_exhaustive]
 pub struct Sorted {
     /// Whole commits, in order.
     pub changes: VecDeque<FeedChange>,
@@ -250,8 +247,7 @@ impl Reader {
             let (mut names, mut more) = (Vec::new(), true);
             while more && missing > 0 {
                 let after = names.last().map(ShardName::as_str);
-                (names, more) =
-                    changed_names(&self.log.snapshot(), prefix, after, from, walk::SLICE as usize);
+                (names, more) = self.log.snapshot().changed_names(prefix, after, from, walk::SLICE as usize);
                 missing = missing.saturating_sub(names.len() as u64);
             }
         }

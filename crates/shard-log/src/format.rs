@@ -4,7 +4,6 @@ use headwater_protocol::{Lsn, formats};
 
 /// The features that a log has used. Each changes once at most.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub struct LogFormat {
     /// Whether it has had an atomic commit.
     pub has_commits: bool,

@@ -43,14 +43,14 @@ pub mod query;
 pub mod copy;
 pub mod feed;
 pub mod retention;
-#[doc(hidden)]
-pub mod internal;
 
 pub use async_log::{AsyncLog, FeedReader, WeakLog};
 pub use change::Change;
+pub use change_index::Wanted;
 pub use cold::Cold;
 pub use expiry::Expired;
 pub use format::LogFormat;
+pub use log::index::Blocks;
 pub use log::{Applied, Census, HeadCensus, Pin, RecordApplier, ShardLog, Snapshot};
 pub use memory::{entries_memory, metas_memory, shard_memory, shards_memory, tombstone_memory};
 pub use names::Tombstone;

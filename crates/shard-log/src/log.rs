@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
+use headwater_protocol::receipt::producer::is_receipt;
 use headwater_protocol::{Entry, Lsn, PackedMeta, Seqno, ShardName, formats};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
@@ -521,6 +522,12 @@ impl ShardLog {
 
     fn changed(&self) -> Lsn {
         Lsn::new(self.changed.load(Ordering::Acquire))
+    }
+
+    /// The shards whose heads are producers' receipts. Its time follows the number of active shards.
+    pub fn producers(&self) -> Vec<ShardName> {
+        // H1: such a head is never evicted.
+        self.shards_where(|shard| is_receipt(shard.head_data()))
     }
 }
 

@@ -10,7 +10,6 @@ use crate::packed::Packed;
 
 /// What remains of a deleted shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Tombstone {
     /// The head at the deletion.
     pub head: Seqno,

@@ -14,7 +14,6 @@ pub use shards::{HeadsQuery, ListQuery, NamesQuery, check_heads_bytes, page};
 
 /// The part of the state on which a read's result depends.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Scope<'a> {
     /// A shard's head.
     Head(&'a ShardName),

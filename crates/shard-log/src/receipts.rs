@@ -6,8 +6,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 
 use headwater_protocol::Lsn;
-use headwater_protocol::internal::erase_shard_name;
-use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult};
+use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult, erase_shard_name};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A node keeps one receipt of each kind for this much of its memory.

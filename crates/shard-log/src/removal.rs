@@ -11,7 +11,6 @@ use crate::{Cold, ColdRead, Shard};
 ///
 /// Entries are removed oldest first, so a feed that has passed `entry` has passed all removed ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Removal {
     /// The LSN, step and time of the change.
     pub meta: PackedMeta,

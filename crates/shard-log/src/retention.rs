@@ -26,7 +26,7 @@ fn time_of(meta: PackedMeta) -> u64 {
     meta.get().map_or(UNDATED, |meta| meta.time_ms)
 }
 
-/// See [`aged_up_to`](crate::internal::aged_up_to).
+/// See [`aged_up_to`](crate::aged_up_to).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Aged {
     pub(crate) end: Lsn,
@@ -101,10 +101,16 @@ impl Limits {
             None => self.now_ms > self.expiry(time_ms),
         }
     }
+
+    /// Makes it ignore the entries' times: exactly those up to the LSN `end` exceed the age limit (T5). Entries
+    /// without an LSN count as written at `undated`. It does not apply to tombstones.
+    pub fn aged_up_to(mut self, end: Lsn, undated: Lsn) -> Limits {
+        self.aged = Some(Aged { end, undated });
+        self
+    }
 }
 
 /// What retention does to one shard.
-#[non_exhaustive]
 pub struct Plan {
     /// The shard.
     pub shard: ShardName,
@@ -250,6 +256,11 @@ impl Plan {
             (self.cut, self.kept_ms) = (search.left.start, search.found_ms);
             self.is_partial = self.cold.as_ref().is_some_and(|cold| cold.seqnos().end == self.cut);
         }
+    }
+
+    /// When a shard that needed no cut can need one without a change: a time or, under [`Limits::aged_up_to`], an LSN.
+    pub fn next_due(&self) -> u64 {
+        self.kept_lsn().map_or_else(|| self.valid_until_ms(), Lsn::get)
     }
 }
 

@@ -78,7 +78,6 @@ pub enum Violation {
 
 /// A live shard's state at an earlier LSN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Earlier {
     /// It had never been written.
     Unwritten,

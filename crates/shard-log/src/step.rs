@@ -9,7 +9,6 @@ use crate::change::Change;
 
 /// What a [`Step`] does. The values are its codes in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 #[repr(u8)]
 pub enum StepKind {
     /// Adds an entry one past the head, or the first entry of a shard that was never written.
@@ -52,7 +51,6 @@ impl StepKind {
 /// One change to one shard within an atomic commit. It names the seqnos that it adds or removes, so it can be
 /// stamped without the shard's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Step {
     /// What it does.
     pub kind: StepKind,

@@ -14,7 +14,6 @@ use crate::{Cold, ShardLog};
 
 /// A read of evicted entries. It is planned under the shard's lock, and executed without it (H4).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ColdRead {
     /// The shard.
     pub shard: ShardName,
@@ -33,7 +32,6 @@ pub struct ColdRead {
 /// The payload of the error of a read whose first entry has this size, which exceeds its limit.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the entry has {bytes} bytes")]
-#[non_exhaustive]
 pub struct LargeEntry {
     /// The size of its data.
     pub bytes: u64,
@@ -79,7 +77,6 @@ pub type ColdEntries = io::Result<Vec<(Entry, PackedMeta)>>;
 
 /// Whether eviction will free memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Relief {
     /// Too little can be evicted, or eviction is off.
     None,

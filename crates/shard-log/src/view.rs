@@ -55,7 +55,6 @@ impl<Q: Query> ViewScope for &Q {
 /// ```
 #[derive(Clone, Copy)]
 #[must_use]
-#[non_exhaustive]
 pub struct LogView<'a, S> {
     log: &'a ShardLog,
     scope: S,

@@ -5,7 +5,6 @@ use thread_local::ThreadLocal;
 
 /// `N` counters.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Counts<const N: usize>(ThreadLocal<CachePadded<[AtomicU64; N]>>);
 
 impl<const N: usize> Counts<N> {

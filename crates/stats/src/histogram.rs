@@ -9,7 +9,6 @@ const BUCKETS: usize = 25;
 
 /// A latency histogram: the buckets, and then the sum in nanoseconds.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Histogram(Counts<{ BUCKETS + 1 }>);
 
 impl Histogram {

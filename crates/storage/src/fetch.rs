@@ -30,7 +30,6 @@ const RELIST: Duration = Duration::from_secs(30);
 
 /// Why layers were not fetched. The complete ones stay, so a retry resumes.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum FetchError {
     /// They cannot be stored.
     #[error(transparent)]
@@ -64,7 +63,6 @@ impl Access {
 
 /// Where layers may be.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Source {
     /// The node at this address.
     Node(String),

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use headwater_archive::Archive;
 use headwater_node::Host;
-use headwater_wal::internal::plan::{self as planner, OFFLOAD_POLL, OffloadInputs};
-use headwater_wal::internal::{Job, Outcome, Schedule};
 use headwater_wal::layers::LayerStore;
+use headwater_wal::upkeep::plan::{self as planner, OFFLOAD_POLL, OffloadInputs};
+use headwater_wal::upkeep::{Job, Outcome, Schedule};
 use tokio::runtime::{Builder, Runtime};
 use tracing::{info, warn};
 

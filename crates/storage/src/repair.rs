@@ -8,8 +8,8 @@ use headwater_node::Host;
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_wal::DataDir;
-use headwater_wal::internal::{Job, Outcome, Schedule, StopSignal, plan};
 use headwater_wal::layers::{Layer, LayerStore, Staging};
+use headwater_wal::upkeep::{Job, Outcome, Schedule, StopSignal, plan};
 use tracing::{info, warn};
 
 use crate::fetch::unavailable;

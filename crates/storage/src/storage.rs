@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use headwater_archive::Archive;
 use headwater_node::config::Switch;
-use headwater_node::internal::host_settings;
 use headwater_node::{Host, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::{ErasureStatus, HistoryStatus};
@@ -44,7 +43,6 @@ pub trait Role: Send + Sync + 'static {
 
 /// A node's state, with the layers that hold its evicted entries.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Storage {
     log: Arc<ShardLog>,
     layers: Option<Arc<LayerStore>>,
@@ -95,7 +93,7 @@ impl Storage {
 
     /// Starts the disk budget (W12). An RW calls it before it preallocates its log.
     pub fn set_budget(&self, host: &Host, dir: &DataDir) {
-        dir.set_budget(&self.log, self.layers.as_ref(), host_settings(host).disk_headroom.bytes_or(0));
+        dir.set_budget(&self.log, self.layers.as_ref(), host.common.disk_headroom.bytes_or(0));
     }
 
     /// Starts all threads. Call it before the role applies records, because applying may wait for an eviction (H6).
@@ -107,7 +105,7 @@ impl Storage {
         role: Arc<dyn Role>,
     ) -> Result<Running, OpenError> {
         let mut running = Running::default();
-        role.recent().set_window(if host_settings(host).feed_wal == Switch::On {
+        role.recent().set_window(if host.common.feed_wal == Switch::On {
             host.common.checkpoint_bytes.as_u64().max(1)
         } else {
             0
@@ -143,7 +141,6 @@ impl Storage {
 /// The storage threads of one role. Dropping this stops them.
 #[derive(Default)]
 #[must_use = "dropping it stops the threads"]
-#[non_exhaustive]
 pub struct Running {
     checkpointer: Option<Checkpointer>,
     maintenance: Option<Maintenance>,

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use headwater_archive::Archive;
 use headwater_node::Host;
-use headwater_node::internal::host_settings;
-use headwater_wal::internal::Workers;
 use headwater_wal::layers::LayerStore;
+use headwater_wal::upkeep::Workers;
 use headwater_wal::{DataDir, FileError, Scrubber};
 use tokio::runtime::Runtime;
 
@@ -43,7 +42,7 @@ impl Upkeep {
                 upkeep.requests = Some(requests);
                 upkeep.threads.start("history-offload", job)?;
             }
-            let every = host_settings(host).scrub_every;
+            let every = host.common.scrub_every;
             let scrubbed = (dir.clone(), store.clone(), log.clone());
             upkeep.threads.start_with("scrub", move |is_stopped| {
                 let (dir, store, log) = scrubbed;

@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use headwater_security::Wire;
-use headwater_security::internal::encode_for;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 
@@ -28,7 +27,7 @@ impl Backlog {
 
     /// Adds `parts`, encrypted if `wire` has TLS.
     pub(super) fn push(&mut self, wire: &Wire, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        encode_for(wire, parts, &mut self.bytes)
+        wire.encode(parts, &mut self.bytes)
     }
 
     /// Adds plaintext `words`, of which the socket has already taken `sent` bytes. That is 0 unless this is empty.

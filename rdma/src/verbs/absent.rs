@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use device_info::{Device, Gid, GidKind, Port, Unavailable};
-pub use inventory::{Address, Inventory};
+pub use inventory::{Address, Inventory, mtu_of};
 pub use timeouts::Timeouts;
 
 use headwater_security::Wire;
@@ -120,37 +120,30 @@ impl Listener {
     }
 }
 
-/// For Headwater's own crates; not covered by the compatibility promise.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::inventory::mtu_of;
-    use super::*;
+/// [`Unavailable::NotBuilt`].
+pub fn inventory() -> Result<Arc<Inventory>, Arc<Unavailable>> {
+    Err(Arc::new(Unavailable::NotBuilt))
+}
 
-    /// [`Unavailable::NotBuilt`].
-    pub fn inventory() -> Result<Arc<Inventory>, Arc<Unavailable>> {
-        Err(Arc::new(Unavailable::NotBuilt))
-    }
+/// [`Unavailable::NotBuilt`].
+pub fn resolve_route(
+    _: SocketAddr,
+    _: Option<IpAddr>,
+    _: Option<u8>,
+    _: Option<u32>,
+    _: Duration,
+) -> Result<Route, LinkError> {
+    Err(not_built())
+}
 
-    /// [`Unavailable::NotBuilt`].
-    pub fn resolve_route(
-        _: SocketAddr,
-        _: Option<IpAddr>,
-        _: Option<u8>,
-        _: Option<u32>,
-        _: Duration,
-    ) -> Result<Route, LinkError> {
-        Err(not_built())
-    }
+/// [`Unavailable::NotBuilt`].
+pub fn bind_listener(_: SocketAddr, _: Option<&str>) -> Result<Listener, LinkError> {
+    Err(not_built())
+}
 
-    /// [`Unavailable::NotBuilt`].
-    pub fn bind_listener(_: SocketAddr, _: Option<&str>) -> Result<Listener, LinkError> {
-        Err(not_built())
-    }
-
-    /// `None` in this build.
-    pub fn why_unusable_here() -> Option<&'static str> {
-        None
-    }
+/// `None` in this build.
+pub fn why_unusable_here() -> Option<&'static str> {
+    None
 }
 
 fn not_built() -> LinkError {

@@ -6,7 +6,6 @@ use super::device_info::{Device, Port, Unavailable};
 
 /// An address of a network interface, and the device port to which rdma_cm binds it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Address {
     /// The IP address.
     pub ip: IpAddr,
@@ -40,7 +39,6 @@ impl Address {
 ///
 /// The GID table alone cannot supply the addresses, because an InfiniBand GID contains no IP address.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The devices.
     pub devices: Vec<Device>,

@@ -22,7 +22,6 @@ const LINK_LEASES_MAX: u32 = 4;
 
 /// The timeouts of one side of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Timeouts {
     /// The device retransmits after 4.096 µs · 2^this.
     pub ack_exponent: u8,

@@ -111,7 +111,7 @@ impl Members {
         enroll(&mut nodes, own);
         let epoch = history.epoch();
         // An RW whose log was rolled back can repeat an epoch.
-        let absence = headwater_wal::internal::absence(&dir)?.filter(|absence| absence.epoch == epoch);
+        let absence = dir.absence()?.filter(|absence| absence.epoch == epoch);
         let inner = Inner {
             list: List { epoch, ..List::default() },
             formats,

@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_client::{ClientError, Connection};
-use headwater_failover::NodeView;
-use headwater_failover::internal::addresses_to_ask;
 use headwater_failover::serving::{Reconcile, reconcile};
+use headwater_failover::{NodeView, addresses_to_ask};
 use headwater_node::Stop;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::replication::Member;

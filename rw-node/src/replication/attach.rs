@@ -19,8 +19,8 @@ use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::WithStandby;
 use headwater_protocol::regions::progress;
+use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
 };
@@ -99,7 +99,7 @@ pub(crate) enum AttachError {
     #[error("the link's second connection did not arrive within {STEP_MAX:?}")]
     NotJoined,
     #[error("the standby link is unproven: {0}")]
-    Unproven(#[from] headwater_rdma::internal::ProofError),
+    Unproven(#[from] headwater_rdma::ProofError),
     #[error("the standby link that the replica names has closed")]
     NoStandby,
     #[error("the connection matches no pending replication handshake")]

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use headwater_rdma::LinkError;
-use headwater_rdma::verbs::{Inventory, Listener, Request, Unavailable, internal};
+use headwater_rdma::verbs::{Inventory, Listener, Request, Unavailable};
+use headwater_rdma::{LinkError, verbs};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
@@ -117,7 +117,7 @@ impl RdmaListener {
         if self.rdma == Rdma::Off {
             return (Vec::new(), "its `rdma` setting is off".into());
         }
-        let plan = internal::inventory().and_then(|inventory| Ok(self.rdma.plan(&inventory)?));
+        let plan = verbs::inventory().and_then(|inventory| Ok(self.rdma.plan(&inventory)?));
         let mut endpoint = self.state.endpoint.lock();
         match plan.map_err(|unavailable| unavailable.to_string()).and_then(|plan| endpoint.follow(&plan)) {
             Ok(addresses) => {
@@ -239,7 +239,7 @@ impl Endpoint {
 }
 
 fn listen(plan: &Plan<'_>) -> Result<Listener, LinkError> {
-    let bind = |ip| internal::bind_listener(SocketAddr::new(ip, 0), plan.device);
+    let bind = |ip| verbs::bind_listener(SocketAddr::new(ip, 0), plan.device);
     match bind(plan.bind) {
         // One device without IPv6, such as erdma, fails the wildcard for all.
         Err(error) if plan.bind == Ipv6Addr::UNSPECIFIED => {

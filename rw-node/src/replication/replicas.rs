@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use headwater_failover::membership::IdClaims;
-use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback, with_verbs_reason};
+use headwater_protocol::rdma_fallback::{RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::progress;
+use headwater_protocol::replication::standby::RDMA_FALLBACK;
 use headwater_protocol::status::ReplicaStatus;
 use headwater_protocol::{History, Lsn};
 use headwater_rdma::{Link, Region};

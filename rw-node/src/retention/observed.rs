@@ -2,7 +2,7 @@
 //!
 //! Every age is a lower bound: downtime and lost updates only make records look younger.
 
-use headwater_protocol::internal::ObservedAges;
+use headwater_protocol::clock::ObservedAges;
 use headwater_protocol::{History, Lsn};
 
 /// An LSN, and the least age in ms of the records up to it.

@@ -12,9 +12,8 @@ use headwater_node::{Reply, Stop};
 use headwater_protocol::commit::{Effect, Operation, Outcome};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{Error, Lsn, ShardName};
-use headwater_shard_log::internal::{Wanted, aged_up_to, next_due, schedule, take_due};
 use headwater_shard_log::retention::{self, Limits, Plan};
-use headwater_shard_log::{ShardLog, Step};
+use headwater_shard_log::{ShardLog, Step, Wanted};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -131,7 +130,7 @@ impl Pass {
             Ages::Dated(time) => limits.with_misdated(&time.misdated),
             // Entries without an LSN precede log format 3, and so the policies.
             Ages::Observed(marks) => {
-                aged_up_to(limits, older_than(marks, policy.max_age_ms.unwrap_or(u64::MAX)), self.version)
+                limits.aged_up_to(older_than(marks, policy.max_age_ms.unwrap_or(u64::MAX)), self.version)
             }
         };
         if let Some(age_ms) = policy.tombstone_age_ms
@@ -161,11 +160,11 @@ impl Pass {
         let mut unfinished = Vec::new();
         for plan in self.plans.drain(..) {
             plan.remember(log);
-            let due = if is_cut_short || plan.cut().is_some() { NEXT_PASS } else { next_due(&plan) };
+            let due = if is_cut_short || plan.cut().is_some() { NEXT_PASS } else { plan.next_due() };
             self.due.extend((due < u64::MAX).then(|| (plan.shard.clone(), due)));
             unfinished.extend(plan.is_partial().then_some(plan.shard));
         }
-        schedule(log, &self.due);
+        log.schedule(&self.due);
         self.due.clear();
         unfinished
     }
@@ -199,7 +198,7 @@ impl Pass {
         // Policies are sorted by prefix, so the first one with wanted shards ahead yields the lowest names.
         let mut limited = self.policies.all().iter().filter(is_ahead).filter(has_limit);
         let page =
-            limited.find_map(|policy| take_due(log, &policy.prefix, &first, self.wanted, PAGE_SHARDS))?;
+            limited.find_map(|policy| log.take_due(&policy.prefix, &first, self.wanted, PAGE_SHARDS))?;
         self.next = page.end;
         Some(page.names)
     }

@@ -3,7 +3,7 @@
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::Lsn;
 use headwater_protocol::clock::Misdated;
-use headwater_shard_log::internal::Wanted;
+use headwater_shard_log::Wanted;
 
 use super::clock::Ages;
 use super::observed::older_than;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_failover::commit_mode::check_change;
-use headwater_failover::internal::voters_may_elect;
+use headwater_failover::voters_may_elect;
 use headwater_protocol::{CommitMode, Epoch, Error, LastRecord, formats};
 use tracing::info;
 

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, unblock};
-use headwater_protocol::internal::{WriteAttempt, unguarded_fingerprint};
-use headwater_protocol::receipt::IdKind;
 use headwater_protocol::receipt::producer::ProducerAppend;
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::receipt::{IdKind, unguarded_fingerprint};
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 

@@ -6,8 +6,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use headwater_attach::internal::attach_to_rw;
-use headwater_attach::{Choice, Peer};
+use headwater_attach::{Choice, Peer, attach_to_rw};
 use headwater_protocol::Epoch;
 use headwater_protocol::frame::{REPLICATION, opening};
 use headwater_protocol::replication::{Hello, ReplicationPosition, ToRo, receive};

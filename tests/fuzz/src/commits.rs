@@ -3,7 +3,7 @@
 use headwater_protocol::receipt::IdKind;
 use headwater_protocol::{History, LastRecord, Lsn};
 use headwater_shard_log::{ShardLog, StepKind};
-use headwater_wal::{AnyRecord, Flaw, HEADER_BYTES, LogReader, Prepared};
+use headwater_wal::{Flaw, HEADER_BYTES, LogReader, Prepared, Record};
 
 use crate::state::check_state;
 use crate::written::{BLOCK_BYTES, FILES, LOG, seal_records};
@@ -42,7 +42,7 @@ pub(crate) fn run(mut input: &[u8]) {
                 break;
             }
         };
-        if let AnyRecord::Commit(steps) = &record
+        if let Record::Commit(steps) = &record
             && let Some(first) = steps.first()
         {
             let encoded = if first.kind == StepKind::Expire {

@@ -5,8 +5,7 @@ use std::ffi::OsString;
 use std::time::Instant;
 
 use clap::Command;
-use headwater_node::config::Common;
-use headwater_node::internal::settings::{Settings, load_declared};
+use headwater_node::config::{Common, Settings, load_declared};
 
 /// Zeros separate flags and, last, the file. A flag's first byte says which it is.
 pub(crate) fn run(input: &[u8]) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_wal::{AnyRecord, LogReader, Receiver};
+use headwater_wal::{LogReader, Receiver, Record};
 
 use crate::edits::edit;
 use crate::written::{BLOCK_BYTES, FILES, LOG, first_end, seal_segments};
@@ -26,7 +26,7 @@ pub(crate) fn run(input: &[u8]) {
     let starts = [Lsn::ZERO, history.0[1].start];
 
     let mut reader = LogReader::new(history.clone(), LastRecord::default());
-    let mut read: Vec<(Lsn, u64, AnyRecord)> = Vec::new();
+    let mut read: Vec<(Lsn, u64, Record)> = Vec::new();
     'pieces: loop {
         let needs = reader.needs();
         let epoch = usize::from(needs >= starts[1]);

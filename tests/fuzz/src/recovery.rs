@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_shard_log::ShardLog;
 use headwater_wal::checkpoint::Metadata;
-use headwater_wal::{AnyRecord, DataDir, EpochOptions, Recovered, Wal, turn_flushing_off};
+use headwater_wal::{DataDir, EpochOptions, Recovered, Wal, turn_flushing_off};
 
 use crate::edits::edit;
 use crate::written::{FILES, LOG, data_dir, read, seal_segments};
@@ -51,7 +51,7 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 /// Recovers as a node does.
-pub(crate) fn recover(dir: &DataDir, origin: Option<&Metadata>) -> Option<Recovered<AnyRecord>> {
+pub(crate) fn recover(dir: &DataDir, origin: Option<&Metadata>) -> Option<Recovered> {
     let log = ShardLog::new();
     let cluster = origin.map_or("fuzz", |origin| &origin.cluster);
     let recovered = dir.recover_log(cluster, origin, &mut |record, lsn| {

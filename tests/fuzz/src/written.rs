@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use headwater_protocol::{History, Lsn};
-use headwater_wal::{AnyRecord, AnyRecordInfo, DataDir, check_log};
+use headwater_wal::{DataDir, Record, RecordInfo, check_log};
 use tempfile::TempDir;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -34,7 +34,7 @@ pub(crate) static FILES: [&[u8]; 3] = [
 /// What is in the log.
 pub(crate) struct Written {
     pub(crate) history: History,
-    pub(crate) records: Vec<(AnyRecordInfo, AnyRecord)>,
+    pub(crate) records: Vec<(RecordInfo, Record)>,
 }
 
 /// The log as it is read when nobody has touched it.
@@ -49,7 +49,7 @@ pub(crate) static LOG: LazyLock<Written> = LazyLock::new(|| {
 /// Reads a log.
 pub(crate) fn read(
     dir: &Path,
-) -> (Vec<(AnyRecordInfo, AnyRecord)>, Result<headwater_wal::Report, headwater_wal::OpenError>) {
+) -> (Vec<(RecordInfo, Record)>, Result<headwater_wal::Report, headwater_wal::OpenError>) {
     let mut records = Vec::new();
     let report = check_log(dir, |_, _, info, record| records.push((*info, record.clone())));
     (records, report)

@@ -63,7 +63,6 @@ pub use state::{Set, State};
 
 /// One step. Nodes are given by their host's index, and commands by their index in [`Failover::promotions`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Action {
     /// The RW appends a write.
     Append(usize),

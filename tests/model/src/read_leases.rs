@@ -35,7 +35,6 @@ use state::{RECORDS_MAX, REQUESTS_MAX};
 
 /// The configuration to check.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
 pub struct ReadLeases {
     /// Maximum number of records in the log.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..=RECORDS_MAX as i64))]

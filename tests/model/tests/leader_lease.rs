@@ -75,7 +75,6 @@ fn every_rule_of_those_evictions_is_needed() {
             }
             EpochRecordedWithoutKey => (ONE_RW, EVICTION),
             FloorIgnored | LostLeaseSkipped | LostKeyRestored => (ONE_RW, MISSED_LOCAL),
-            _ => panic!("{mutant:?} has no scenario"),
         };
         let mut model = configured::<Preemption>(options);
         model.preemption_mutant = Some(mutant);

@@ -196,7 +196,6 @@ fn every_broken_rule_of_read_leases_is_caught() {
         ExpiryNeedsLink => (BOUNDED_PAUSE, LOST_HOLDER),
         NoJoinPhase => ("a distant RO gets a lease", DISTANT_RO),
         PendingWithoutFetch => ("no read waits for a commit", PAUSED_READER),
-        _ => panic!("{mutant:?} has no scenario"),
     });
 }
 
@@ -400,6 +399,5 @@ fn every_broken_rule_of_failover_is_caught() {
         DoubtHidden => (NOTHING_LOST, "--batched --accident corruption --promotions failover"),
         PermitIgnored => (NOTHING_LOST, "--batched --replicas 0 --promotions quorum-election:1"),
         PermitInherited => ("a quorum election replaces only an RW that permits it", OUTDATED_PERMIT),
-        _ => panic!("{mutant:?} has no scenario"),
     });
 }

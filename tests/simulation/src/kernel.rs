@@ -18,7 +18,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use headwater_harness::internal::Link;
+use headwater_harness::Link;
 use scheduler::{Process, world};
 
 pub(crate) use clock::{HOSTS_MAX, has_wrong_clock, host as host_of_this_thread, now, set_readings_free};

@@ -33,7 +33,6 @@ pub struct BatchClient {
 
 /// Where a client is slow. The default has no pauses.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct Pauses {
     /// Before it sends the last tenth of the batch's bytes.
     pub sending: Duration,
@@ -45,7 +44,6 @@ pub struct Pauses {
 
 /// Why a batch did not complete.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum BatchError {
     /// A native error response.
     Native(Error),

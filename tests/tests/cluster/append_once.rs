@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::{Client, Commit, CommitMode, Options, RECEIPTS_KEPT};
 use headwater_tests::cluster::{Cluster, connect};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
     shard as name,
 };

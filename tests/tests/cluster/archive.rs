@@ -24,7 +24,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, shard};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, delete_files, shard};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::snapshot::Snapshot;
 use serde_json::Value;

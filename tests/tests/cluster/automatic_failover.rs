@@ -14,7 +14,7 @@ use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Error, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, until_resumed};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{ClusterExt, NodeExt, until_new_rw};
+use headwater_tests::kit::{ClusterExt, NodeExt, until_new_rw};
 use headwater_tests::promotion::hand_over;
 
 use crate::fixtures::failover::append;

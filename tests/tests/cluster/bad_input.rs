@@ -10,7 +10,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::{Consistency, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, report_skipped};
-use headwater_tests::internal::{NodeExt, Relay, append_after, shard};
+use headwater_tests::kit::{NodeExt, Relay, append_after, shard};
 use headwater_tests::proxy::Mode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use headwater_harness::accidents::Accident;
 use headwater_tests::cluster::report_skipped;
-use headwater_tests::internal::cli;
+use headwater_tests::kit::cli;
 use serde_json::Value;
 
 /// Waits until no other test process runs chaos. Each run keeps a core busy, and its leases last 200 ms, so concurrent

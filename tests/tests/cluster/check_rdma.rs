@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use headwater_tests::internal::{Cli, Process, cli};
+use headwater_tests::kit::{Cli, Process, cli};
 use serde_json::Value;
 
 fn command(args: &str) -> Cli {

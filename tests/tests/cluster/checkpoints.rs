@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
-use headwater_tests::internal::{ClusterExt, NodeExt, start_lsn};
+use headwater_tests::kit::{ClusterExt, NodeExt, start_lsn};
 use headwater_tests::load::Load;
 use headwater_tests::promotion::hand_over;
 use headwater_tests::proxy::Mode;

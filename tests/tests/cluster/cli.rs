@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::try_join_all;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
-use headwater_tests::internal::{ClusterExt, NodeExt, cli, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, cli, shard};
 use serde_json::Value;
 
 use crate::fixtures::embedded::embed;

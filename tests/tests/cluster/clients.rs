@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_client::{Client, ClientError, Connection, Identity, Options, Promotion, ReadFrom, Watch};
 use headwater_protocol::{Consistency, Entry, ErrorKind, Lsn, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
-use headwater_tests::internal::{ClusterExt, NodeExt, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::time::timeout;

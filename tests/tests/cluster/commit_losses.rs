@@ -18,7 +18,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ErrorKind, Lsn, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{NodeExt, cli, exchange, shard};
+use headwater_tests::kit::{NodeExt, cli, exchange, shard};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 use headwater_tests::proxy::{Mode, Proxy};
 

@@ -9,7 +9,7 @@ use headwater_protocol::status::{NodeStatus, Positions};
 use headwater_protocol::{CommitMode, Consistency, Error, ErrorKind, Lsn};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::history::Client;
-use headwater_tests::internal::{NodeExt, head_seqno, seqno, shard};
+use headwater_tests::kit::{NodeExt, head_seqno, seqno, shard};
 
 /// The deadline of a write that must time out with an unknown outcome.
 const SHORT: Duration = Duration::from_millis(400);

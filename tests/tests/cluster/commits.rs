@@ -6,7 +6,7 @@ use std::path::Path;
 use headwater_client::{ClientError, Commit, Consistency, Effect, ErrorKind, Options, Outcome, ReadFrom};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_tests::cluster::{Cluster, connect};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, options_at, scan_data, seqno, shard as name,
 };
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use headwater_tests::cluster::{
     Cluster, Node, PATIENCE, assert_rejected_as_behind, connect, eventually, until_resumed,
 };
 use headwater_tests::history::{Client, Connection};
-use headwater_tests::internal::{NodeExt, append_after, seqno, shard};
+use headwater_tests::kit::{NodeExt, append_after, seqno, shard};
 
 fn data(n: u64) -> Bytes {
     Bytes::from(format!("entry {n}"))

@@ -9,7 +9,7 @@ use headwater_client::Promotion;
 use headwater_protocol::Consistency;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_tests::promotion::{self, promote};
 use headwater_wal::DataDir;
 

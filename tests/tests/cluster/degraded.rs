@@ -7,8 +7,8 @@ use headwater_protocol::status::ProblemKind::*;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{NodeExt, cli, http_get, until_cleared, until_shown};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{NodeExt, cli, http_get, until_cleared, until_shown};
 
 async fn write(rw: &Node, shard: &str) {
     let (shard, data) = (ShardName::new(shard).unwrap(), vec![5; 10_000].into());

@@ -5,7 +5,7 @@ use std::fs;
 use headwater_client::{ClientError, Commit, Consistency, Seqno};
 use headwater_protocol::Error;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{ClusterExt, cli_at, committed, scan_data, seqno, shard as name};
+use headwater_tests::kit::{ClusterExt, cli_at, committed, scan_data, seqno, shard as name};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]

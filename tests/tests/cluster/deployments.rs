@@ -8,7 +8,7 @@ mod systemd;
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, files_under, http_get, shard, until_new_rw};
+use headwater_tests::kit::{NodeExt, files_under, http_get, shard, until_new_rw};
 
 use crate::fixtures::failover::append;
 

@@ -15,8 +15,8 @@ use headwater_protocol::status::ProblemKind;
 use headwater_protocol::{Consistency, Error, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program, report_skipped};
 use headwater_tests::history::Connection;
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{NodeExt, shard, until_cleared, until_shown};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{NodeExt, shard, until_cleared, until_shown};
 use headwater_tests::small_disk::SmallDisk;
 use headwater_tests::snapshot::snapshot;
 

@@ -2,7 +2,7 @@
 
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::kit::{ClusterExt, NodeExt};
 use headwater_tests::snapshot::{Snapshot, snapshot};
 
 const ROUNDS: u64 = 10;

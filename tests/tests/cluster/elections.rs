@@ -12,8 +12,8 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::flags::Flag;
-use headwater_tests::internal::{ClusterExt, until_new_rw};
+use headwater_tests::kit::flags::Flag;
+use headwater_tests::kit::{ClusterExt, until_new_rw};
 use headwater_tests::load::Load;
 
 use crate::fixtures::failover::append;

@@ -16,12 +16,12 @@ use headwater_attach::Peer;
 use headwater_client::{Client, Commit, Lsn};
 use headwater_embedded::Consistency::{AtLeast, Bounded, Eventual, Strong};
 use headwater_embedded::{
-    Choice, OpenError, Options, ReadLeaseState, Replica, ReplicaOptions, ReplicaStatus,
+    Choice, OpenError, Options, ReadLeaseState, Replica, ReplicaOptions, ReplicaStatus, Seqno, ShardName,
+    blocking,
 };
-use headwater_embedded::{Seqno, ShardName, blocking};
 use headwater_protocol::status::{EmbeddedReplica, NodeReport};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 async fn open(node: &Node, replica: ReplicaOptions) -> Replica {
     Replica::open(node.options(), replica).await.unwrap()

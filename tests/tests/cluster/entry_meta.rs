@@ -10,8 +10,8 @@ use headwater_client::{
 };
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
-use headwater_tests::internal::flags::FORMAT_2;
-use headwater_tests::internal::{
+use headwater_tests::kit::flags::FORMAT_2;
+use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, Relay, append_to, cli_at, committed, interleave_with_meta, reader_at, seqno,
     shard as name,
 };

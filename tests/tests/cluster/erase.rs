@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use headwater_client::Consistency::Strong;
 use headwater_client::{FeedError, FeedStart, Promotion};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard as name};
 use headwater_tests::promotion::promote;
 use headwater_wal::layers::LayerName;
 

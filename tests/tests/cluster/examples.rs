@@ -5,8 +5,8 @@ use std::{fs, io};
 
 use headwater_client::{Client, Consistency, Promotion, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, program};
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{NodeExt, Process, Relay, shard};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{NodeExt, Process, Relay, shard};
 use headwater_tests::manual::Manual;
 use headwater_tests::nodejs;
 use headwater_tests::promotion::{hand_over, promote};

@@ -16,7 +16,7 @@ mod slow_nodes;
 
 use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 
 /// An RW and two ROs that all have five entries.
 async fn start(flags: &[(&'static str, &str)]) -> Cluster {

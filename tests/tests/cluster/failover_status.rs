@@ -3,7 +3,7 @@
 use headwater_protocol::status::ProblemKind;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{ClusterExt, NodeExt, until_cleared};
+use headwater_tests::kit::{ClusterExt, NodeExt, until_cleared};
 
 async fn until_tolerates(rw: &Node, writes: usize, failover: usize) -> String {
     let what = format!("it tolerates {writes} and {failover} failures");

@@ -9,7 +9,7 @@ use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, Error, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
 use headwater_tests::history::Connection;
-use headwater_tests::internal::{ClusterExt, NodeExt, append_after, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, append_after, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 use tokio::task::JoinSet;
 

@@ -12,7 +12,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ErrorKind, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, cli, shard};
+use headwater_tests::kit::{ClusterExt, cli, shard};
 
 /// The exit code of a node after a disk failure.
 const EXIT_DISK_FAILED: Option<i32> = Some(74);

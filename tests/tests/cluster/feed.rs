@@ -10,8 +10,8 @@ use headwater_client::{
     ChangeKind, Client, ClientError, Commit, Feed, FeedChange, FeedError, FeedPosition, FeedStart,
 };
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::{FORMAT_2, STATE_ONLY};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::{FORMAT_2, STATE_ONLY};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 
 use crate::fixtures::feed::{assert_filled, next, read, take};

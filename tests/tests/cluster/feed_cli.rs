@@ -5,8 +5,8 @@ use std::future::ready;
 
 use headwater_client::Commit;
 use headwater_tests::cluster::{Cluster, Node, eventually};
-use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{
+use headwater_tests::kit::flags::STATE_ONLY;
+use headwater_tests::kit::{
     ClusterExt, NodeExt, Output, Process, append_to, committed, seqno, shard as name,
 };
 use rustix::process::Signal;

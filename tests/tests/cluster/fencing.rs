@@ -9,7 +9,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{CommitMode, Consistency, Epoch, Error, ErrorKind};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind, eventually};
 use headwater_tests::history::{Client, Connection};
-use headwater_tests::internal::{ClusterExt, NodeExt, seqno, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, seqno, shard};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 
 /// The deadline of a read or write that must time out.

@@ -1,5 +1,5 @@
 //! Workloads and checks of one feature that the tests of other features also use. General helpers are in the test kit,
-//! `headwater_tests::internal`.
+//! `headwater_tests::kit`.
 
 pub(crate) mod archive;
 pub(crate) mod disk;

@@ -8,7 +8,7 @@ use headwater_client::ClientError;
 use headwater_protocol::{Consistency, Seqno, Served, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, assert_rejected_as_behind};
 use headwater_tests::history::Connection;
-use headwater_tests::internal::{append_after, shard};
+use headwater_tests::kit::{append_after, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 const WRITERS: usize = 4;

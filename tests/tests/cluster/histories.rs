@@ -10,7 +10,7 @@ use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, Lsn};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, NodeExt, files_in, shard, start_lsn};
+use headwater_tests::kit::{ClusterExt, NodeExt, files_in, shard, start_lsn};
 use headwater_tests::promotion::promote;
 use headwater_tests::proxy::Mode;
 

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use bytes::{Bytes, BytesMut};
 use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{NodeExt, http_get, shard};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{NodeExt, http_get, shard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

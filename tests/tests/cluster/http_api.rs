@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_tests::cluster::{Cluster, eventually};
-use headwater_tests::internal::flags::API;
+use headwater_tests::kit::flags::API;
 use headwater_tests::promotion::hand_over;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use headwater_security::{Certificate, Guard, Identity};
 use headwater_tests::cluster::program;
-use headwater_tests::internal::{Output, cli};
+use headwater_tests::kit::{Output, cli};
 use tempfile::TempDir;
 
 fn init(dir: &Path, args: &str) -> Output {

@@ -5,7 +5,7 @@ use std::path::Path;
 use headwater_client::Connection;
 use headwater_protocol::Consistency;
 use headwater_tests::cluster::{LocalCluster, PATIENCE};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 #[tokio::test]
 async fn a_local_cluster_serves_and_leaves_nothing_behind() {

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 
 use headwater_client::{ClientError, Commit, Consistency, EntryMeta, Lsn, Promotion, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::{NodeExt, cli, shard};
+use headwater_tests::kit::{NodeExt, cli, shard};
 use headwater_tests::promotion::promote;
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Clusters of real processes, one module per topic. Topics share only the test kit, `headwater_tests::internal`, and
+//! Clusters of real processes, one module per topic. Topics share only the test kit, `headwater_tests::kit`, and
 //! the module `fixtures`.
 //!
 //! The table shows where each fault is tested. Its first six rows are the hazards of shipping a log before

@@ -20,7 +20,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::status::MemoryStatus;
 use headwater_protocol::{Error, Seqno, ShardName, v2};
 use headwater_tests::cluster::{Node, PATIENCE, eventually};
-use headwater_tests::internal::{NodeExt, exchange, seqno, shard as name};
+use headwater_tests::kit::{NodeExt, exchange, seqno, shard as name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -17,7 +17,7 @@ use headwater_protocol::status::Role;
 use headwater_tests::batch::{Batch, BatchClient, BatchError, Endpoint, Pauses};
 use headwater_tests::cluster::{Node, PATIENCE, eventually, free_port};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, with_stacks};
+use headwater_tests::kit::{NodeExt, with_stacks};
 use tokio::sync::watch;
 
 use clients::{Client, Outcome};

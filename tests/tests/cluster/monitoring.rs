@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node, eventually, free_port};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{ClusterExt, NodeExt, cli, until_new_rw};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{ClusterExt, NodeExt, cli, until_new_rw};
 use headwater_tests::promotion::hand_over;
 use serde_json::{Value, json};
 

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::{env, fs};
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::{API, HTTP};
-use headwater_tests::internal::{NodeExt, cli, http_get, shard};
+use headwater_tests::kit::flags::{API, HTTP};
+use headwater_tests::kit::{NodeExt, cli, http_get, shard};
 use serde_json::Value;
 
 /// Returns the output of a command that must succeed.

@@ -9,7 +9,7 @@ use headwater_client::{Cas, ClientError};
 use headwater_protocol::{Consistency, Error, ErrorKind, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::history::Connection;
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 use tokio::task::JoinSet;
 
 const IN_FLIGHT_MAX: usize = 64;

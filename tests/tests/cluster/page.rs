@@ -11,8 +11,8 @@ use std::time::Duration;
 use headwater_protocol::Consistency;
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::flags::{API, HTTP};
-use headwater_tests::internal::{NodeExt, cli, shard};
+use headwater_tests::kit::flags::{API, HTTP};
+use headwater_tests::kit::{NodeExt, cli, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 /// Starts an RW with the API and one user, who has the prefix `own/`. Also returns the user's `NAME:SECRET`.

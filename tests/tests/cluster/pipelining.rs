@@ -9,8 +9,8 @@ use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::flags::{LARGE_ENTRIES, LONG_LEASES};
-use headwater_tests::internal::{append_numbered, assert_head};
+use headwater_tests::kit::flags::{LARGE_ENTRIES, LONG_LEASES};
+use headwater_tests::kit::{append_numbered, assert_head};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -5,7 +5,7 @@ mod failover;
 
 use headwater_client::{Commit, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
 use headwater_tests::cluster::{Cluster, PATIENCE};
-use headwater_tests::internal::{ClusterExt, committed, seqno, shard as name};
+use headwater_tests::kit::{ClusterExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 
 async fn next(watch: &mut PrefixWatch) -> Result<PrefixEvent, PrefixWatchError> {

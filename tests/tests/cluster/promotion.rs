@@ -5,7 +5,7 @@ use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{CommitMode, Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 use headwater_tests::promotion::{assert_not_promoted, hand_over, promote};
 use headwater_tests::proxy::Mode;
 

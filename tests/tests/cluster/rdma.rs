@@ -17,7 +17,7 @@ use headwater_client::Cas;
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt, append_numbered, assert_head};
+use headwater_tests::kit::{ClusterExt, NodeExt, append_numbered, assert_head};
 use headwater_tests::load::Load;
 
 use crate::fixtures::read_leases::{add_holder, assert_reads_without_fetch, grants, until_lease_read};

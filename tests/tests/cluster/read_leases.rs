@@ -8,8 +8,8 @@ mod reads;
 mod settings;
 
 use headwater_tests::cluster::{Cluster, Node, lease_reads};
-use headwater_tests::internal::assert_head;
-use headwater_tests::internal::flags::LONG_LEASES;
+use headwater_tests::kit::assert_head;
+use headwater_tests::kit::flags::LONG_LEASES;
 
 use crate::fixtures::read_leases::add_holder;
 

@@ -6,7 +6,7 @@ mod voters;
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::{ClusterExt, NodeExt, until_new_rw};
+use headwater_tests::kit::{ClusterExt, NodeExt, until_new_rw};
 
 const FIRST: Epoch = Epoch::new(1);
 

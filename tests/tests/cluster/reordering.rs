@@ -6,7 +6,7 @@ use headwater_protocol::Consistency;
 use headwater_protocol::regions::log;
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::{Cluster, PATIENCE, assert_rejected_as_behind};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_tests::reordering::ReorderingLink;
 
 async fn start() -> (Cluster, ReorderingLink) {

@@ -11,7 +11,7 @@ use headwater_client::{
 use headwater_protocol::receipt;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_tests::cluster::{Cluster, connect, eventually};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
     shard as name,
 };

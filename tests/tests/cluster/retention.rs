@@ -12,8 +12,8 @@ use headwater_client::{Client, Commit, FeedError, FeedStart, RetentionPolicy};
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::status::RetentionStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::flags::{FORMAT_2, FREQUENT_RETENTION, STATE_ONLY};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::{FORMAT_2, FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
 

@@ -5,8 +5,8 @@ use headwater_protocol::Error;
 use headwater_protocol::status::ProblemKind::RetentionUnenforced;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, eventually};
-use headwater_tests::internal::flags::{FORMAT_2, HTTP};
-use headwater_tests::internal::{
+use headwater_tests::kit::flags::{FORMAT_2, HTTP};
+use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, cli_at, committed, http_get, interleave, scan_data, shard as name,
     until_cleared, until_shown,
 };

@@ -27,7 +27,7 @@ use headwater_protocol::frame::{CLIENT, FLAGS_AT, LOGIN, REPLICATION, opening};
 use headwater_protocol::{Consistency, Error, Seqno, ShardName};
 use headwater_security::Identity;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, find_program, free_port};
-use headwater_tests::internal::{NodeExt, Relay, append_numbered, assert_head, cli, connect_sql, shard};
+use headwater_tests::kit::{NodeExt, Relay, append_numbered, assert_head, cli, connect_sql, shard};
 use headwater_tests::promotion::hand_over;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tempfile::TempDir;

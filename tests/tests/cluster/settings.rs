@@ -7,7 +7,7 @@ use std::process::Command;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually, in_new_network, program};
 use headwater_harness::promotion::hand_over;
-use headwater_tests::internal::{NodeExt, connect_sql};
+use headwater_tests::kit::{NodeExt, connect_sql};
 
 fn by_name(node: &Node) -> String {
     node.address().replace("127.0.0.1", "localhost")

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use headwater_client::Cas;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::threads::{Trace, named};
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::threads::{Trace, named};
 use headwater_tests::snapshot::snapshot;
 
 const RING_BYTES: usize = 16 << 20;

@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_attach::internal::{StandbyLink, Trial, attach_to_rw};
-use headwater_attach::{Attached, Choice, Peer};
+use headwater_attach::{Attached, Choice, Peer, StandbyLink, Trial, attach_to_rw};
 use headwater_client::Cas;
-use headwater_protocol::internal::{RDMA_FALLBACK, RdmaFallback};
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::regions::region;
+use headwater_protocol::replication::standby::RDMA_FALLBACK;
 use headwater_protocol::replication::{ReplicationPosition, Transport};
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::flags::LONG_LEASES;
-use headwater_tests::internal::threads::Trace;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::flags::LONG_LEASES;
+use headwater_tests::kit::threads::Trace;
+use headwater_tests::kit::{NodeExt, shard};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 

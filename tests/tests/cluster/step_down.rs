@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, PATIENCE};
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::kit::{ClusterExt, NodeExt};
 use headwater_tests::promotion::hand_over;
 
 use crate::fixtures::failover::append;

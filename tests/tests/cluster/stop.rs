@@ -13,7 +13,7 @@ use headwater_protocol::{Consistency, Epoch, Error, Lsn, Seqno, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::history::Connection;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_tests::proxy::Block;
 use headwater_tests::snapshot::snapshot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use headwater_tests::internal::files_under;
+use headwater_tests::kit::files_under;
 
 /// The modules of the crate's root that this source names, other than its own topic and the fixtures.
 fn other_topics<'a>(topic: &str, is_top_level: bool, source: &'a str) -> Vec<&'a str> {

@@ -14,7 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 use headwater_client::{Client, Consistency, Entry, Seqno, ShardName};
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use serde_json::Value;
 
 const LARGE_RECORDS: &[(&str, &str)] =

@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 
 use headwater_protocol::text::needs_escape;
 use headwater_tests::cluster::{Cluster, Node, program};
-use headwater_tests::internal::flags::PG_LISTEN;
-use headwater_tests::internal::{NodeExt, connect_sql};
+use headwater_tests::kit::flags::PG_LISTEN;
+use headwater_tests::kit::{NodeExt, connect_sql};
 use serde_json::Value;
 
 /// Unescaped, it would clear the screen and start a line.

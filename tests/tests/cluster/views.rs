@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use headwater_client::Consistency::{self, AtLeast, Bounded, Eventual, Strong};
 use headwater_client::{Commit, HeadMap, Lsn, Options, Outcome, View, ViewError};
 use headwater_tests::cluster::{Cluster, PATIENCE, connect, eventually};
-use headwater_tests::internal::flags::{FREQUENT_RETENTION, STATE_ONLY};
-use headwater_tests::internal::{NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::{FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::kit::{NodeExt, committed, seqno, shard as name};
 use headwater_tests::proxy::Mode;
 use tokio::time::timeout;
 

@@ -4,8 +4,8 @@ use futures_util::future::join_all;
 use headwater_client::{ClientError, Commit};
 use headwater_protocol::{Consistency, Error, Seqno};
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::PG_LISTEN;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::flags::PG_LISTEN;
+use headwater_tests::kit::{NodeExt, shard};
 use serde_json::json;
 
 use crate::raw::Raw;

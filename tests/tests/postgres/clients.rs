@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use headwater_security::{Role, User};
 use headwater_tests::cluster::{Node, free_port};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::nodejs;
 
 use crate::cluster;

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use headwater_protocol::status::HistoryStatus;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
 
 use crate::persist::connect;
 use crate::raw::Raw;

@@ -2,7 +2,7 @@
 //!
 //! `cargo test -p headwater-tests --test postgres same -- --nocapture` shows all that differ, and why.
 
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::cluster;

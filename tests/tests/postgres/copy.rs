@@ -5,7 +5,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 use futures_util::SinkExt;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::clients::run;

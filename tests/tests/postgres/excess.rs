@@ -1,8 +1,8 @@
 //! Connections beyond the node's limits.
 
 use headwater_tests::cluster::{Cluster, eventually};
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::PG_LISTEN;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

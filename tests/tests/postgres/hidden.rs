@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::FORMAT_2;
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::FORMAT_2;
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::clients::{drivers, run, script};

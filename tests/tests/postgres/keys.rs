@@ -1,6 +1,6 @@
 //! Values of the key column, and lists and ranges of them. `statements.sql` compares their results with PostgreSQL's.
 
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 
 use crate::persist::connect;
 use crate::script::{play, sessions, summary, unrecorded};

@@ -29,7 +29,7 @@ mod forwarding;
 mod manual;
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::kit::flags::PG_LISTEN;
 
 /// An RW and `ros` ROs, each with a PostgreSQL listener.
 async fn cluster(ros: usize) -> Cluster {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::{SinkExt, TryStreamExt};
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::manual::{Manual, blocks};
 
 use crate::raw::Raw;

@@ -1,7 +1,7 @@
 //! Replays what Materialize's consensus and timestamp oracle send. Materialize itself is not run.
 
 use futures_util::future::join_all;
-use headwater_tests::internal::{NodeExt, connect_sql};
+use headwater_tests::kit::{NodeExt, connect_sql};
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config};

@@ -7,7 +7,7 @@ use headwater_client::{Cas, ClientError, Head, Scan};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Entry, Error, Lsn, Seqno, Served, ShardName};
 use headwater_tests::history::Recorder;
-use headwater_tests::internal::connect_sql;
+use headwater_tests::kit::connect_sql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Row, Statement};
 

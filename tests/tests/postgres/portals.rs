@@ -1,6 +1,6 @@
 //! When a portal takes its snapshot, and when it ends. PostgreSQL must give the same results.
 
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{Bind, Describe, Execute, Parse, Sync, TARGET_TYPE_BYTE_PORTAL};

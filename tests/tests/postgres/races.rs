@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use headwater_protocol::Seqno;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 use headwater_tests::postgresql::PostgreSql;
 

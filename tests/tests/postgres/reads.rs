@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
-use headwater_tests::internal::{NodeExt, with_stacks};
+use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::{NodeExt, with_stacks};
 use tokio_postgres::error::SqlState;
 
 use crate::persist::connect;

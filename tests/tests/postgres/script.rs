@@ -1,8 +1,8 @@
 //! Interleaves the statements of several sessions, and checks each result.
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
 
 use crate::cluster;
 use crate::raw::Raw;

@@ -1,7 +1,7 @@
 //! Session settings that change what the node does.
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::kit::flags::PG_LISTEN;
 
 use crate::raw::Raw;
 use crate::script::{play, sessions, unrecorded};

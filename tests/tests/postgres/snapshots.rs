@@ -1,8 +1,8 @@
 //! What a transaction's snapshot outlasts (R8), and what ends it.
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::PG_LISTEN;
 use headwater_tests::proxy::Mode;
 use tokio_postgres::error::SqlState;
 

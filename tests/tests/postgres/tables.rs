@@ -1,7 +1,7 @@
 //! Databases, and tables that are dropped and created again.
 
 use headwater_protocol::{Consistency, ShardName};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 use crate::persist::connect;
 use crate::raw::Raw;

@@ -1,7 +1,7 @@
 //! Transactions of concurrent sessions. `statements.sql` compares those of one session with PostgreSQL's.
 
 use futures_util::future::join_all;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use pgwire::messages::PgWireFrontendMessage as Message;
 use pgwire::messages::extendedquery::{Bind, Execute, Flush, Parse, Sync};
 

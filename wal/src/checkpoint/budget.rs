@@ -9,7 +9,7 @@ use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_shard_log::Change;
 
 use crate::error::FileError;
-use crate::record::{AnyRecord, Record};
+use crate::record::Record;
 
 /// Recovery's memory bound, and the entries whose data it need not load.
 pub(crate) struct Budget<'a> {
@@ -52,19 +52,22 @@ impl Budget<'_> {
         Err(FileError::of("load", path)(io::Error::new(ErrorKind::OutOfMemory, why)))
     }
 
-    pub(crate) fn drop_needless_data(&self, record: &mut AnyRecord, lsn: Lsn) {
+    pub(crate) fn drop_needless_data(&self, record: &mut Record, lsn: Lsn) {
         let drop_data = |shard: &ShardName, seqno: Seqno, data: &mut Bytes| {
             if !self.needs(shard, seqno.get(), lsn) {
                 *data = Bytes::new();
             }
         };
         match record {
-            AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data })) => {
-                drop_data(shard, *seqno, data)
-            }
-            AnyRecord::V1(_) | AnyRecord::Format | AnyRecord::Format4 | AnyRecord::Erasure => {}
-            AnyRecord::WithReceipt(parts) => self.drop_needless_data(&mut parts.1, lsn),
-            AnyRecord::Commit(steps) => {
+            Record::Change(Change::Append { shard, seqno, data }) => drop_data(shard, *seqno, data),
+            Record::Change(_)
+            | Record::EpochStart(..)
+            | Record::Close
+            | Record::Format
+            | Record::Format4
+            | Record::Erasure => {}
+            Record::WithReceipt(parts) => self.drop_needless_data(&mut parts.1, lsn),
+            Record::Commit(steps) => {
                 steps
                     .iter_mut()
                     .filter(|step| step.kind.adds())

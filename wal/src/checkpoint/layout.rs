@@ -4,7 +4,6 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use headwater_protocol::internal::{stored_lease, with_stored_lease};
 use headwater_protocol::limits::CLUSTER_NAME_BYTES_MAX;
 use headwater_protocol::{Epoch, EpochStart, History, LastRecord, Lsn, formats};
 use headwater_shard_log::LogFormat;
@@ -13,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{Info, Metadata};
 use crate::error::{CheckpointFlaw, FileError, OpenError};
-use crate::record::WORD_BYTES;
+use crate::record::{WORD_BYTES, stored_lease, with_stored_lease};
 use crate::segment::{BLOCK_BYTES as HEADER_BYTES, valid_segment_bytes};
 
 const MAGIC: [u8; 8] = *b"HEADCKP\0";
@@ -100,7 +99,7 @@ pub(super) fn encode_head(
 
 fn encode_epoch(start: &EpochStart) -> Vec<u8> {
     let lease = stored_lease(start);
-    let EpochStart { epoch, start, previous_end, previous_chain, lease_ms: _, node } = *start;
+    let EpochStart { epoch, start, previous_end, previous_chain, node, .. } = *start;
     let [node_low, node_high] = bytemuck::cast::<[u8; 16], [u64; 2]>(node.into_bytes());
     words([epoch.get(), start.get(), previous_end.get(), previous_chain, lease, node_low, node_high])
 }
@@ -271,6 +270,7 @@ fn decode_epoch(bytes: &[u8; EPOCH_BYTES]) -> EpochStart {
         previous_chain: word(bytes, 24),
         lease_ms: 0,
         node: Uuid::from_bytes(bytemuck::cast([word(bytes, 40), word(bytes, 48)])),
+        id: None,
     };
     with_stored_lease(start, word(bytes, 32))
 }

@@ -9,7 +9,7 @@ use headwater_protocol::{Epoch, LastRecord, Lsn};
 
 use super::throttle::Throttle;
 use crate::receive::Received;
-use crate::record::{AnyRecord, Record, WORD_BYTES};
+use crate::record::{Record, WORD_BYTES};
 
 /// The queue has no room from this size on. The last record may exceed it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
@@ -86,12 +86,12 @@ impl Queue {
     }
 
     /// Adds the next record. Returns whether the writer must be woken.
-    pub(super) fn push(&mut self, received: &Received<AnyRecord>, header: &[u64], body: &[u64]) -> bool {
+    pub(super) fn push(&mut self, received: &Received, header: &[u64], body: &[u64]) -> bool {
         let format = received.record.format();
         let was_empty = self.is_empty();
         let had_full_batch = self.has_full_batch();
         let starts = match received.record {
-            AnyRecord::V1(Record::EpochStart(_, _, ring_bytes)) => Some(ring_bytes),
+            Record::EpochStart(_, _, ring_bytes) => Some(ring_bytes),
             _ => None,
         };
         let bytes = size_of_val(header) + size_of_val(body);
@@ -156,7 +156,7 @@ pub(super) mod tests {
         let bytes = (words * WORD_BYTES) as u64;
         for index in 0..records {
             let received = Received {
-                record: AnyRecord::Erasure,
+                record: Record::Erasure,
                 start: Lsn::new(index * bytes),
                 end: Lsn::new((index + 1) * bytes),
                 epoch: Epoch::new(1),

@@ -20,11 +20,6 @@ pub(super) struct Limit {
     lsn: Lsn,
 }
 
-/// In the epoch of [`DataDir::doubt`], no lost record ends after this LSN. Valid once the log has been recovered.
-pub fn doubt_limit(dir: &DataDir) -> Option<Lsn> {
-    *dir.doubt_limit.lock()
-}
-
 impl DataDir {
     /// The latest epoch in which this node may have acknowledged records that its log has since lost.
     ///
@@ -116,7 +111,7 @@ impl DataDir {
         let limit = doubt.limit.filter(|_| can_ask && epoch == log_epoch);
         // The limit must hold for an earlier doubt that still applies, too.
         let limit = match stored {
-            Some(stored) if stored == epoch => doubt_limit(self).zip(limit).map(|(old, new)| old.max(new)),
+            Some(stored) if stored == epoch => self.doubt_limit().zip(limit).map(|(old, new)| old.max(new)),
             Some(stored) if stored > epoch => None,
             _ => limit,
         };
@@ -128,5 +123,10 @@ impl DataDir {
         tracing::warn!(why = doubt.why, "the log may have lost acknowledged records");
         // On a full disk without a reserve, the node cannot promise either, but it can serve reads.
         Ok(self.write_or_remember(DOUBT, &epoch)?)
+    }
+
+    /// In the epoch of [`DataDir::doubt`], no lost record ends after this LSN. Valid once the log has been recovered.
+    pub fn doubt_limit(&self) -> Option<Lsn> {
+        *self.doubt_limit.lock()
     }
 }

@@ -8,12 +8,14 @@ use super::small_files::MEMBERS;
 use crate::error::FileError;
 use crate::flush_mark::FlushMark;
 
-/// Whether `dir` is known to be a copy. That is valid until its log is continued.
-pub fn is_copied(dir: &DataDir) -> bool {
-    FlushMark::read(&dir.path).is_copy
-}
+impl DataDir {
+    /// Whether it is known to be a copy. That is valid until its log is continued.
+    pub fn is_copied(&self) -> bool {
+        FlushMark::read(&self.path).is_copy
+    }
 
-/// Replaces the member list. On a full disk, the change is in memory until the next write, so that the node can start.
-pub fn replace_members(dir: &DataDir, members: &WithFormats<Members>) -> Result<(), FileError> {
-    dir.write_or_remember(MEMBERS, members)
+    /// Replaces the member list. On a full disk, the change is in memory until the next write, so that the node can start.
+    pub fn replace_members(&self, members: &WithFormats<Members>) -> Result<(), FileError> {
+        self.write_or_remember(MEMBERS, members)
+    }
 }

@@ -20,7 +20,7 @@ use crate::error::{FileError, Flaw, OpenError};
 use crate::flush_mark::FlushMark;
 use crate::identity::LogIdentity;
 use crate::node_file::{NODE, NodeFile};
-use crate::record::{AnyRecord, AnyRecordInfo};
+use crate::record::{Record, RecordInfo};
 use crate::recover::LogFiles;
 use crate::segment::{SEGMENT_EXTENSION, files_with};
 use crate::{layers, marker};
@@ -34,7 +34,6 @@ pub struct ReadOnlyDir {
 
 /// How far a log is readable.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LogEnd {
     /// The log's identity.
     pub identity: LogIdentity,
@@ -94,12 +93,12 @@ impl ReadOnlyDir {
     pub fn read_log(
         &self,
         origin: Option<&Metadata>,
-        mut visit: impl FnMut(&AnyRecordInfo, AnyRecord) -> Result<(), OpenError>,
+        mut visit: impl FnMut(&RecordInfo, Record) -> Result<(), OpenError>,
     ) -> Result<LogEnd, OpenError> {
         let log = LogFiles::read(&self.path, origin)?.ok_or_else(|| OpenError::NoLog(self.path.clone()))?;
         let mut end = LogEnd { identity: log.identity(), last: log.origin, damage: None, doubt: None };
         let walked = log.walk(&mut |info, record| {
-            let AnyRecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = info;
+            let RecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = info;
             end.last = LastRecord { lsn, start, chain, epoch, time_ms };
             visit(&info, record)
         });

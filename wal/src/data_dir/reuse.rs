@@ -124,7 +124,7 @@ impl QuarantinedLog {
         let common = ours.iter().zip(theirs).take_while(|(ours, theirs)| ours == theirs).count();
         let Some(last) = ours[..common].last() else { return Lsn::ZERO };
         let is_proven = || theirs.get(common).is_some_and(|next| self.leads_to(last, ours.get(common), next));
-        if last.id().is_some() || last.start == Lsn::ZERO || is_proven() {
+        if last.id.is_some() || last.start == Lsn::ZERO || is_proven() {
             self.known_end
         } else {
             self.known_end.min(last.start)

@@ -11,7 +11,6 @@ use crate::error::OpenError;
 
 /// A cluster's default commit mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoredMode {
     /// The mode.
     pub mode: CommitMode,
@@ -32,31 +31,33 @@ impl StoredMode {
     }
 }
 
-/// The mode that a restore has stored for the first epoch; `None` once there is a [`DataDir::commit`].
-///
-/// The two are separate, because that mode means that the node may have acknowledged writes. Without a member list, it
-/// would then not become the RW (F17). The pin stays out of the member list too: earlier releases would pin `local`.
-pub fn restored_mode(dir: &DataDir) -> Result<Option<StoredMode>, OpenError> {
-    if dir.commit()?.is_some() { Ok(None) } else { dir.read_json(RESTORED_COMMIT) }
-}
+impl DataDir {
+    /// The mode that a restore has stored for the first epoch; `None` once there is a [`DataDir::commit`].
+    ///
+    /// The two are separate, because that mode means that the node may have acknowledged writes. Without a member list, it
+    /// would then not become the RW (F17). The pin stays out of the member list too: earlier releases would pin `local`.
+    pub fn restored_mode(&self) -> Result<Option<StoredMode>, OpenError> {
+        if self.commit()?.is_some() { Ok(None) } else { self.read_json(RESTORED_COMMIT) }
+    }
 
-/// Leaves only `commit` in the state of `dir`, which has no log. It can be repeated after a crash.
-pub fn reset_for_new_cluster(dir: &DataDir, commit: Option<StoredMode>) -> Result<(), OpenError> {
-    let list = dir.members_with_formats()?;
-    // F3: the id goes before the promise that was made under it.
-    if !list.value.nodes.is_empty() || dir.pledge()? != Pledge::default() {
-        dir.renew_node_id()?;
-        dir.clear_doubt()?;
-        dir.set_pledge(Pledge::default())?;
+    /// Leaves only `commit` in the state of it, which has no log. It can be repeated after a crash.
+    pub fn reset_for_new_cluster(&self, commit: Option<StoredMode>) -> Result<(), OpenError> {
+        let list = self.members_with_formats()?;
+        // F3: the id goes before the promise that was made under it.
+        if !list.value.nodes.is_empty() || self.pledge()? != Pledge::default() {
+            self.renew_node_id()?;
+            self.clear_doubt()?;
+            self.set_pledge(Pledge::default())?;
+        }
+        if list != WithFormats::default() {
+            self.set_members_with_formats(&WithFormats::default())?;
+        }
+        if self.commit()?.is_some() {
+            self.write_json(COMMIT, &None::<CommitMode>)?;
+        }
+        if self.restored_mode()? != commit {
+            self.write_json(RESTORED_COMMIT, &commit)?;
+        }
+        Ok(())
     }
-    if list != WithFormats::default() {
-        dir.set_members_with_formats(&WithFormats::default())?;
-    }
-    if dir.commit()?.is_some() {
-        dir.write_json(COMMIT, &None::<CommitMode>)?;
-    }
-    if restored_mode(dir)? != commit {
-        dir.write_json(RESTORED_COMMIT, &commit)?;
-    }
-    Ok(())
 }

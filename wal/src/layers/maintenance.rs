@@ -1,10 +1,9 @@
 //! Runs eviction and compaction for as long as a role lasts.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use headwater_protocol::{Lsn, ShardName};
 use headwater_shard_log::ShardLog;
@@ -23,7 +22,6 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The positions of a state that has only committed records.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Progress {
     /// The state has every record up to here.
     pub applied: Lsn,

@@ -167,6 +167,7 @@ mod tests {
             previous_chain: 0,
             lease_ms: 0,
             node: Uuid::nil(),
+            id: None,
         });
         Lineage::new(Uuid::nil(), History(epochs.into()))
     }

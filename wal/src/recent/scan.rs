@@ -12,7 +12,7 @@ use tracing::warn;
 use super::{Mark, RecentLog, Sources};
 use crate::cursor::Cursor;
 use crate::error::{FileError, Flaw};
-use crate::record::{AnyRecord, HEADER_BYTES, Header, Record, WORD_BYTES, body_words};
+use crate::record::{HEADER_BYTES, Header, Record, WORD_BYTES, body_words};
 use crate::ring::RingMemory;
 
 /// The bytes that are read from the disk at a time.
@@ -109,20 +109,20 @@ impl Scan<'_> {
             (self.copy, self.chunk) = Default::default();
             records.reserve(2 * bytes).map_err(Failure::Feed)?;
         }
-        let record =
-            header.any_record(self.words(start.advance(HEADER_BYTES as u64), bytes, end, from_disk)?);
+        let record = header.record(self.words(start.advance(HEADER_BYTES as u64), bytes, end, from_disk)?);
         match record
             .and_then(|record| self.cursor.accept(&header, record))
             .map_err(Failure::Invalid)?
             .into_plain()
         {
-            AnyRecord::V1(Record::Change(change)) => records.change(header.lsn, header.time_ms, change),
-            AnyRecord::Commit(steps) => records.commit(header.lsn, header.time_ms, steps),
-            AnyRecord::V1(_)
-            | AnyRecord::Format
-            | AnyRecord::Format4
-            | AnyRecord::Erasure
-            | AnyRecord::WithReceipt(_) => {
+            Record::Change(change) => records.change(header.lsn, header.time_ms, change),
+            Record::Commit(steps) => records.commit(header.lsn, header.time_ms, steps),
+            Record::EpochStart(..)
+            | Record::Close
+            | Record::Format
+            | Record::Format4
+            | Record::Erasure
+            | Record::WithReceipt(_) => {
                 records.commit(header.lsn, header.time_ms, Vec::new());
             }
         }

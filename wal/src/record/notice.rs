@@ -9,7 +9,7 @@ use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 
-use super::{AnyRecord, Prepared};
+use super::{Prepared, Record};
 
 const EXPIRY: u8 = 128;
 const ERASURE: u8 = 129;
@@ -49,11 +49,11 @@ impl Prepared {
 }
 
 /// `None` if the bytes are no notice.
-pub(super) fn decode(bytes: &[u8]) -> Option<AnyRecord> {
+pub(super) fn decode(bytes: &[u8]) -> Option<Record> {
     match bytes {
-        [EXPIRY, tombstones @ ..] => expiry(tombstones).map(AnyRecord::Commit),
-        [ERASURE] => Some(AnyRecord::Erasure),
-        [PADDING, ..] => Some(AnyRecord::Commit(Vec::new())),
+        [EXPIRY, tombstones @ ..] => expiry(tombstones).map(Record::Commit),
+        [ERASURE] => Some(Record::Erasure),
+        [PADDING, ..] => Some(Record::Commit(Vec::new())),
         _ => None,
     }
 }

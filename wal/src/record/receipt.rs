@@ -11,7 +11,7 @@ use headwater_protocol::Lsn;
 use headwater_protocol::receipt::{Receipt, SHARD};
 use headwater_shard_log::{Step, StepKind};
 
-use super::{AnyKind, AnyRecord, Prepared, Record, commit, notice, spare_body};
+use super::{Kind, Prepared, Record, commit, notice, spare_body};
 
 // A step's kind, and the length of its name.
 const RECREATE: &[u8] = &[StepKind::Recreate as u8, SHARD.len() as u8, 0];
@@ -44,28 +44,28 @@ impl Prepared {
         out.put_u64_le(start.get());
         out.put_u64_le(start.get());
         commit::encode(steps, out);
-        Prepared::of(AnyKind::Commit, 0, body_bytes, body)
+        Prepared::of(Kind::Commit, 0, body_bytes, body)
     }
 }
 
 /// Decodes the body of the commit record at `start`, with or without a receipt.
-pub(super) fn decode(bytes: &[u8], start: Lsn) -> Option<AnyRecord> {
+pub(super) fn decode(bytes: &[u8], start: Lsn) -> Option<Record> {
     let parts = split(bytes, start);
     let Some((receipt, steps)) = parts.and_then(|(entry, steps)| Some((Receipt::decode(entry)?, steps)))
     else {
         let notice = parts.filter(|(_, steps)| steps.is_empty()).and_then(|(entry, _)| notice::decode(entry));
-        return notice.or_else(|| commit::decode(bytes).map(AnyRecord::Commit));
+        return notice.or_else(|| commit::decode(bytes).map(Record::Commit));
     };
     let mut rest = steps;
     let write = match commit::step(&mut rest, None) {
         Some(step) if rest.is_empty() => match step.into_change() {
-            Ok(change) => AnyRecord::V1(Record::Change(change)),
-            Err(step) => AnyRecord::Commit(vec![step]),
+            Ok(change) => Record::Change(change),
+            Err(step) => Record::Commit(vec![step]),
         },
-        Some(first) => AnyRecord::Commit(commit::decode_after(vec![first], rest)?),
-        None => steps.is_empty().then_some(AnyRecord::Commit(Vec::new()))?,
+        Some(first) => Record::Commit(commit::decode_after(vec![first], rest)?),
+        None => steps.is_empty().then_some(Record::Commit(Vec::new()))?,
     };
-    Some(AnyRecord::WithReceipt(Box::new((receipt, write))))
+    Some(Record::WithReceipt(Box::new((receipt, write))))
 }
 
 /// The entry of the first two steps and the other steps, if the body starts with those.

@@ -132,7 +132,7 @@ fn the_bytes_of_a_commit_are_those_of_format_2() {
     assert_eq!(bytes[HEADER_BYTES..HEADER_BYTES + 74], body);
     let (head, rest) = words.split_first_chunk().unwrap();
     let header = Header::decode(head, Lsn::ZERO, EPOCH).unwrap();
-    assert_eq!(header.any_record(rest), Ok(AnyRecord::Commit(steps())));
+    assert_eq!(header.record(rest), Ok(Record::Commit(steps())));
     assert_eq!(header.record(rest), Err(Flaw::Kind(6)));
 }
 

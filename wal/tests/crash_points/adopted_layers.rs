@@ -2,8 +2,8 @@
 
 use headwater_protocol::{Seqno, ShardName};
 use headwater_shard_log::Change;
+use headwater_wal::Record;
 use headwater_wal::layers::{self, LayerStore, Progress, Worker};
-use headwater_wal::{AnyRecord, Record};
 
 use super::*;
 
@@ -14,7 +14,7 @@ pub(super) fn evicted(dir: &Path, ends: &[u64], horizon: Lsn) -> Arc<ShardLog> {
     log.record(Lsn::new(8), None).start_meta();
     for number in 0..10 {
         let (shard, seqno) = (ShardName::new("s").unwrap(), Seqno::new(number).unwrap());
-        let record = AnyRecord::V1(Record::Change(Change::Append { shard, seqno, data: "entry".into() }));
+        let record = Record::Change(Change::Append { shard, seqno, data: "entry".into() });
         record.apply_with(log.record(Lsn::new(80 * (number + 1)), Some(1))).unwrap();
     }
     let worker = Worker::with_store(&log, &store, move || Some(Progress::new(horizon, horizon, horizon)));

@@ -70,7 +70,7 @@ fn h3_a_damaged_log_vouches_only_for_the_epochs_that_it_still_names() {
     // Both logs now seem to have only the first epoch, but the layers are from the second.
     assert_eq!(reuse_afresh(dir, &until(MIDDLE)), 0);
     let mut about = log.identity.clone().metadata(log.records[HORIZON]);
-    about.history.0[1] = about.history.0[1].with_id(Some(std::num::NonZeroU32::MIN));
+    about.history.0[1].id = Some(std::num::NonZeroU32::MIN);
     write_checkpoint(&quarantine, &about);
     assert_eq!(reuse_afresh(dir, &Lineage::new(about.cluster_id, about.history)), 2);
 }

@@ -59,6 +59,7 @@ fn metadata(changes: usize) -> Metadata {
         previous_chain,
         lease_ms: 500,
         node: Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
+        id: None,
     };
     Metadata {
         cluster: "test".into(),

@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::support::*;
 use headwater_protocol::Lsn;
-use headwater_wal::{
-    AnyRecord, AnyRecordInfo, Corruption, Flaw, HEADER_BYTES, Kind, OpenError, Record, Report, check_log,
-};
+use headwater_wal::{Corruption, Flaw, HEADER_BYTES, Kind, OpenError, Record, RecordInfo, Report, check_log};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -18,8 +16,8 @@ const BLOCK_BYTES: u64 = 4096;
 struct Written {
     file: PathBuf,
     offset: u64,
-    info: AnyRecordInfo,
-    record: AnyRecord,
+    info: RecordInfo,
+    record: Record,
 }
 
 fn read(dir: &Path) -> (Vec<Written>, Result<Report, OpenError>) {
@@ -76,7 +74,7 @@ impl Model {
         let (first, newest) = (&self.written[lost[0]].info, self.written.last().unwrap().info.epoch);
         let others = self.written.iter().enumerate().filter(|(i, _)| !lost.contains(i));
         first.epoch < newest
-            || first.kind == Some(Kind::EpochStart)
+            || first.kind == Kind::EpochStart
             || others.into_iter().any(|(_, other)| other.info.flushed > first.start)
     }
 
@@ -140,7 +138,7 @@ fn on_an_ro_only_the_marker_proves_durability() {
     let newest = model.written.last().unwrap().info.epoch;
     let is_proven = |i: &usize| {
         let info = &model.written[*i].info;
-        info.epoch == newest && info.kind != Some(Kind::EpochStart) && model.proven(&[*i])
+        info.epoch == newest && info.kind != Kind::EpochStart && model.proven(&[*i])
     };
     let proven: Vec<_> = (0..model.written.len()).filter(is_proven).collect();
     assert!(!proven.is_empty());
@@ -218,7 +216,7 @@ fn garbage_after_the_end_is_a_torn_tail_and_loses_no_record() {
 fn a_close_record_proves_all_earlier_records_durable() {
     let model = Model::new(true);
     let closing = model.written.len() - 1;
-    assert_eq!(model.written[closing].info.kind, Some(Kind::Close));
+    assert_eq!(model.written[closing].info.kind, Kind::Close);
     for (i, record) in model.written[..closing].iter().enumerate() {
         assert!(model.proven(&[i]));
         for byte in 0..record.info.end.since(record.info.start) {
@@ -284,8 +282,7 @@ fn a_corrupt_log_is_left_unchanged_and_a_torn_one_is_truncated() {
     let last = model.written.last().unwrap();
     let handle = File::options().write(true).open(&last.file).unwrap();
     handle.write_all_at(&[0xee], last.offset + 60).unwrap();
-    let changes =
-        model.written.iter().filter(|w| matches!(w.record, AnyRecord::V1(Record::Change(_)))).count();
+    let changes = model.written.iter().filter(|w| matches!(w.record, Record::Change(_))).count();
     for round in 0..2 {
         let log = Log::open(model.dir.path()).unwrap();
         assert_eq!(log.replayed.len(), changes - 1);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, Lsn};
-use headwater_wal::internal::doubt_limit;
 use headwater_wal::{DataDir, LogCopy};
 use uuid::Uuid;
 
@@ -73,7 +72,7 @@ impl Crashed {
     fn recover(&self) -> End {
         let dir = DataDir::open(self.dir.path()).unwrap();
         dir.recover_log("test", None, &mut |_, _| Ok(())).unwrap();
-        match (dir.doubt().unwrap(), doubt_limit(&dir)) {
+        match (dir.doubt().unwrap(), dir.doubt_limit()) {
             (None, _) => End::Intact,
             (Some(_), Some(limit)) => End::InDoubtUpTo(limit.get()),
             (Some(_), None) => End::InDoubt,

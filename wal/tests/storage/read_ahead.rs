@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 
 use headwater_protocol::Lsn;
 use headwater_shard_log::Change;
-use headwater_wal::{
-    AnyRecord, AnyRecordInfo, DataDir, Flaw, HEADER_BYTES, OpenError, Record, Report, check_log,
-};
+use headwater_wal::{DataDir, Flaw, HEADER_BYTES, OpenError, Record, RecordInfo, Report, check_log};
 
 use crate::support::*;
 
@@ -42,13 +40,13 @@ fn write_log(dir: &Path) -> Vec<Change> {
 }
 
 /// A record's file, offset and position.
-type Location = (PathBuf, u64, AnyRecordInfo);
+type Location = (PathBuf, u64, RecordInfo);
 
 fn read(dir: &Path) -> (Vec<Location>, Vec<Change>, Result<Report, String>) {
     let (mut locations, mut changes) = (Vec::new(), Vec::new());
     let report = check_log(dir, |file, offset, info, record| {
         locations.push((file.to_owned(), offset, *info));
-        if let AnyRecord::V1(Record::Change(change)) = record {
+        if let Record::Change(change) = record {
             changes.push(change.clone());
         }
     });

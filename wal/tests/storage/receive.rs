@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::*;
 use headwater_protocol::{History, Lsn};
-use headwater_wal::{AnyRecord, Flaw, Received, Receiver, Record, Words};
+use headwater_wal::{Flaw, Received, Receiver, Record, Words};
 
 fn receiver(words: &Words, history: History, position: Lsn, chain: u64) -> Receiver {
     Receiver::new(words.clone(), FIRST_WORD, RING_BYTES, history, position, chain)
@@ -23,9 +23,9 @@ fn ship(log: &Log, ro: &Words, from: Lsn, to: Lsn) {
     }
 }
 
-fn changes(received: &[Received<AnyRecord>]) -> Vec<u64> {
-    let change = |r: &Received<AnyRecord>| match &r.record {
-        AnyRecord::V1(Record::Change(change)) => Some(number(change)),
+fn changes(received: &[Received]) -> Vec<u64> {
+    let change = |r: &Received| match &r.record {
+        Record::Change(change) => Some(number(change)),
         _ => None,
     };
     received.iter().filter_map(change).collect()
@@ -47,10 +47,10 @@ fn records_arrive_in_order_over_many_rounds_of_the_ring() {
             received.push(next);
         }
         assert_eq!(receiver.received(), end);
-        assert_eq!(received.last().unwrap().record, AnyRecord::V1(Record::Change(change)));
+        assert_eq!(received.last().unwrap().record, Record::Change(change));
     }
     assert_eq!(changes(&received), (0..200).collect::<Vec<_>>());
-    assert!(matches!(&received[0].record, AnyRecord::V1(Record::EpochStart(start, id, RING_BYTES))
+    assert!(matches!(&received[0].record, Record::EpochStart(start, id, RING_BYTES)
         if Some(start) == log.wal.history().current() && *id == log.wal.cluster_id()));
     assert!(received.windows(2).all(|pair| pair[0].end == pair[1].start));
 }
@@ -145,7 +145,7 @@ fn the_next_epoch_is_accepted_only_if_it_matches_the_history() {
     assert!(second.receive(old_end).unwrap().is_none(), "the tail is still the old one");
     assert!(second.receive(end).is_err(), "nothing of the new epoch has arrived");
     ship(&log, &ro, start, end);
-    assert!(matches!(second.receive(end).unwrap().unwrap().record, AnyRecord::V1(Record::EpochStart(..))));
+    assert!(matches!(second.receive(end).unwrap().unwrap().record, Record::EpochStart(..)));
     assert_eq!(changes(&[second.receive(end).unwrap().unwrap()]), [1]);
 
     // The same bytes under a history that differs in one word are refused.

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use crate::support::*;
 use headwater_protocol::{Epoch, Lsn};
 use headwater_wal::{
-    AnyRecord, AppendError, DataDir, EpochOptions, Kind, LogIdentity, OpenError, Prepared, ReadError, Record,
-    Wal, check_log,
+    AppendError, DataDir, EpochOptions, Kind, LogIdentity, OpenError, Prepared, ReadError, Record, Wal,
+    check_log,
 };
 
 #[test]
@@ -123,13 +123,13 @@ fn a_closed_log_rejects_appends_and_ends_with_a_close_record() {
     let mut kinds = Vec::new();
     let report = check_log(dir.path(), |_, _, info, record| {
         kinds.push(info.kind);
-        if *record == AnyRecord::V1(Record::Close) {
+        if *record == Record::Close {
             assert!(info.start <= flushed, "everything before it was flushed");
             assert_eq!(info.flushed, published, "it carries the commit LSN");
         }
     })
     .unwrap();
-    assert_eq!(kinds, [Kind::EpochStart, Kind::Append, Kind::Append, Kind::Append, Kind::Close].map(Some));
+    assert_eq!(kinds, [Kind::EpochStart, Kind::Append, Kind::Append, Kind::Append, Kind::Close]);
     assert_eq!((report.closed, report.end, report.records, report.torn), (true, end, 5, None));
 }
 
@@ -243,11 +243,8 @@ fn flushed_bytes_are_read_back_from_disk() {
     assert_eq!(from_ring, from_disk);
 
     let info = log.wal.record_info(start).unwrap();
-    assert_eq!(
-        (info.kind, info.start, info.end, info.epoch),
-        (Some(Kind::Append), start, end, Epoch::new(2))
-    );
-    assert_eq!(log.wal.record_info(Lsn::ZERO).unwrap().kind, Some(Kind::EpochStart));
+    assert_eq!((info.kind, info.start, info.end, info.epoch), (Kind::Append, start, end, Epoch::new(2)));
+    assert_eq!(log.wal.record_info(Lsn::ZERO).unwrap().kind, Kind::EpochStart);
     assert!(matches!(log.wal.record_info(start.advance(8)), Err(ReadError::NotARecord { .. })));
     // Past the flushed end, past the old epoch's end, unaligned, and overflowing.
     for from in [end, end.advance(8), old_end, start.advance(4), Lsn::new(u64::MAX - 7)] {

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use headwater_protocol::{LastRecord, Lsn, Seqno, ShardName};
 use headwater_shard_log::Change;
 use headwater_wal::{
-    AnyRecord, Appender, DataDir, EpochOptions, Flusher, LogIdentity, OpenError, Prepared, Record, Wal,
-    Words, spawn_flusher,
+    Appender, DataDir, EpochOptions, Flusher, LogIdentity, OpenError, Prepared, Record, Wal, Words,
+    spawn_flusher,
 };
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
@@ -67,8 +67,8 @@ pub(crate) fn number(change: &Change) -> u64 {
 }
 
 /// A replay callback that fails at the first change.
-pub(crate) fn reject_changes(record: AnyRecord, _: Lsn) -> Result<(), String> {
-    if matches!(record, AnyRecord::V1(Record::Change(_))) { Err("no".into()) } else { Ok(()) }
+pub(crate) fn reject_changes(record: Record, _: Lsn) -> Result<(), String> {
+    if matches!(record, Record::Change(_)) { Err("no".into()) } else { Ok(()) }
 }
 
 /// An open log, with what it replayed.
@@ -91,7 +91,7 @@ impl Log {
         let mut replayed = Vec::new();
         let dir = Arc::new(DataDir::open(&options.dir)?);
         let recovered = dir.recover_log(&options.cluster, None, &mut |record, lsn| {
-            if let AnyRecord::V1(Record::Change(change)) = record {
+            if let Record::Change(change) = record {
                 replayed.push((change, lsn));
             }
             Ok(())
@@ -101,7 +101,7 @@ impl Log {
             Some(recovered) => {
                 recovered.fits(ring_bytes)?;
                 for received in recovered.tail {
-                    if let AnyRecord::V1(Record::Change(change)) = received.record {
+                    if let Record::Change(change) = received.record {
                         replayed.push((change, received.end));
                     }
                 }

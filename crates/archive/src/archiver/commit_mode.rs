@@ -1,7 +1,7 @@
 //! Records the epoch's commit mode before any of its log, and again once it is pinned (F21).
 
 use bytes::Bytes;
-use headwater_wal::internal::StoredMode;
+use headwater_wal::StoredMode;
 
 use super::Archiver;
 use crate::contents::Contents;

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use headwater_protocol::History;
 use headwater_protocol::replication::layers::Lineage;
+use headwater_protocol::{EpochStart, History};
 use headwater_wal::LogIdentity;
 use object_store::ObjectStoreExt;
 use serde::{Deserialize, Serialize};
@@ -112,7 +112,7 @@ impl Archiver {
         if can_repeat && claim.is_some_and(|claim| claim.first_chain != Some(chain)) {
             let (mut history, id) = (self.wal.history().clone(), NonZeroU32::new(chain as u32 | 1));
             history.0.pop();
-            history.0.push(self.epoch().with_id(id));
+            history.0.push(EpochStart { id, ..*self.epoch() });
             let rival = EpochDir { id, ..self.dir() };
             if !dirs.contains(&rival) {
                 self.upload_history(rival, history).await?;

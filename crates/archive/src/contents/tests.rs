@@ -14,6 +14,7 @@ fn epoch(epoch: u64, node: Uuid, start: u64, previous_end: u64) -> EpochStart {
         previous_chain: 0,
         lease_ms: 0,
         node,
+        id: None,
     }
 }
 

@@ -6,11 +6,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
 use headwater_protocol::Lsn;
-use headwater_wal::internal::ReadOnlyDir;
 use headwater_wal::layers::{self, Layer, LayerName};
-use headwater_wal::{FileError, LogIdentity, checkpoint};
+use headwater_wal::{FileError, LogIdentity, ReadOnlyDir, checkpoint};
 
-use super::request::{Outcome, Request};
+use super::request::{RestoreOutcome, RestoreRequest};
 use crate::names::EpochDir;
 use crate::{Archive, ArchiveError, Checkpoint, Log, Until};
 
@@ -27,7 +26,6 @@ pub struct DataCopy {
 
 /// What a [`DataCopy`] holds.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct CopyListing {
     /// Its log.
     pub log: Log,
@@ -99,10 +97,10 @@ impl DataCopy {
     /// The original's archive `history_from` supplies the history files that are offloaded, missing or corrupt.
     pub async fn restore(
         &self,
-        request: Request<'_>,
+        request: RestoreRequest<'_>,
         history_from: Option<&Archive>,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Outcome, ArchiveError> {
+    ) -> Result<RestoreOutcome, ArchiveError> {
         let lsn = match request.until {
             Until::End => None,
             Until::Lsn(lsn) => Some(lsn),
@@ -119,7 +117,7 @@ impl DataCopy {
         if let Some(archive) = history_from {
             archive.check_directory().await?;
         }
-        replay::restore(self, Request { dir: &dir, ..request }, lsn, history_from, &progress).await
+        replay::restore(self, RestoreRequest { dir: &dir, ..request }, lsn, history_from, &progress).await
     }
 
     /// Resolves `path`, and fails if a write to it could change the source.

@@ -1,14 +1,13 @@
 //! Turns a replayed state into the data directory of a new cluster.
 
 use headwater_protocol::{EpochStart, LastRecord, Lsn};
-use headwater_wal::DataDir;
 use headwater_wal::checkpoint::{Info, Metadata};
-use headwater_wal::internal::{StoredMode, reset_for_new_cluster};
+use headwater_wal::{DataDir, StoredMode};
 use tracing::info;
 use uuid::Uuid;
 
 use super::layers::Layers;
-use super::request::Request;
+use super::request::RestoreRequest;
 use super::staging::{Losses, Staging};
 use super::{Restored, Salvaged};
 use crate::names::EpochDir;
@@ -17,7 +16,7 @@ use crate::{ArchiveError, Log};
 /// A locked directory without a log.
 pub(super) struct Destination<'a> {
     pub(super) dir: DataDir,
-    pub(super) request: Request<'a>,
+    pub(super) request: RestoreRequest<'a>,
 }
 
 /// Where in the source a replay has ended.
@@ -32,7 +31,7 @@ pub(super) struct Point {
 }
 
 impl<'a> Destination<'a> {
-    pub(super) async fn open(request: Request<'a>) -> Result<Destination<'a>, ArchiveError> {
+    pub(super) async fn open(request: RestoreRequest<'a>) -> Result<Destination<'a>, ArchiveError> {
         let dir = DataDir::open(request.dir)?;
         Staging::undo_partial_install(&dir)?;
         if dir.has_log()? {
@@ -61,7 +60,7 @@ impl<'a> Destination<'a> {
             return Err(ArchiveError::TooShort { end: from.lsn });
         }
         // The mode is durable before the checkpoint, so no crash leaves the data without it.
-        reset_for_new_cluster(dir, commit)?;
+        dir.reset_for_new_cluster(commit)?;
         if let Some(target) = self.request.offload_to {
             let own = EpochDir { epoch: from.epoch, node: dir.node(), id: None };
             layers.copy_offloaded(target, own, progress).await?;
@@ -70,7 +69,7 @@ impl<'a> Destination<'a> {
         history.0.retain(|epoch| epoch.epoch <= from.epoch);
         if let Some(current) = history.0.last_mut() {
             // The new cluster has no leases to wait for, and this directory's node is its first RW.
-            *current = EpochStart { node: dir.node(), lease_ms: 0, ..current.with_id(None) };
+            *current = EpochStart { node: dir.node(), lease_ms: 0, id: None, ..*current };
         }
         let cluster_id = Uuid::new_v4();
         let about = Metadata { cluster: cluster.clone(), cluster_id, segment_bytes, history, from };

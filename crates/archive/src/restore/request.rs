@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use headwater_protocol::CommitMode;
-use headwater_wal::OpenError;
-use headwater_wal::internal::StoredMode;
+use headwater_wal::{OpenError, StoredMode};
 use tracing::warn;
 
 use super::{Salvaged, Until};
@@ -12,8 +11,7 @@ use crate::{Archive, ArchiveError};
 
 /// What to restore, and where to.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Request<'a> {
+pub struct RestoreRequest<'a> {
     /// The new data directory, which must hold no log.
     pub dir: &'a Path,
     /// The archive that receives the history files instead.
@@ -26,10 +24,9 @@ pub struct Request<'a> {
     pub commit: Option<CommitMode>,
 }
 
-/// The result of a [`Request`].
+/// The result of a [`RestoreRequest`].
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct Outcome {
+pub struct RestoreOutcome {
     /// What was restored. Only a salvage has losses.
     pub data: Salvaged,
     /// The new cluster's commit mode. Without one, its RW's setting decides.
@@ -38,10 +35,10 @@ pub struct Outcome {
     pub warnings: Vec<String>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> RestoreRequest<'a> {
     /// A complete restore of the latest state into `dir`.
-    pub fn new(dir: &'a Path) -> Request<'a> {
-        Request { dir, offload_to: None, until: Until::End, salvage: false, commit: None }
+    pub fn new(dir: &'a Path) -> RestoreRequest<'a> {
+        RestoreRequest { dir, offload_to: None, until: Until::End, salvage: false, commit: None }
     }
 
     /// Restores `archive`, as [`Archive::restore_into`] and [`Archive::salvage_into`] describe.
@@ -49,7 +46,7 @@ impl<'a> Request<'a> {
         self,
         archive: &Archive,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Outcome, ArchiveError> {
+    ) -> Result<RestoreOutcome, ArchiveError> {
         if self.salvage {
             archive.salvage(self, progress).await
         } else {
@@ -79,7 +76,7 @@ impl<'a> Request<'a> {
     }
 }
 
-impl Outcome {
+impl RestoreOutcome {
     pub(super) fn log_warnings(self) -> Salvaged {
         self.warnings.iter().for_each(|warning| warn!(warning, "check the restored cluster"));
         self.data

@@ -7,7 +7,7 @@ use std::path::Path;
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use tracing::warn;
 
-use super::request::{Outcome, Request};
+use super::request::{RestoreOutcome, RestoreRequest};
 use super::staging::Staging;
 use super::{Job, Restored, Until, replay_bytes};
 use crate::contents::Checkpoint;
@@ -15,7 +15,6 @@ use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
 /// The result of [`Archive::salvage_into`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Salvaged {
     /// What was restored. Its counts include the lost entries.
     pub restored: Restored,
@@ -65,15 +64,15 @@ impl Archive {
         until: Until,
         progress: impl Fn(u64, u64) + Send + Sync,
     ) -> Result<Salvaged, ArchiveError> {
-        let request = Request { offload_to, until, salvage: true, ..Request::new(dir) };
+        let request = RestoreRequest { offload_to, until, salvage: true, ..RestoreRequest::new(dir) };
         Ok(request.restore_archive(self, progress).await?.log_warnings())
     }
 
     pub(super) async fn salvage(
         &self,
-        request: Request<'_>,
+        request: RestoreRequest<'_>,
         progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Outcome, ArchiveError> {
+    ) -> Result<RestoreOutcome, ArchiveError> {
         let until = request.until;
         let job = Job::new(self, request).await?;
         let (mut layers, mut damage) = (job.layers(true), Vec::<ArchiveError>::new());

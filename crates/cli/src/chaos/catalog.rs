@@ -4,7 +4,7 @@ use std::fmt;
 
 use clap::ValueEnum;
 use headwater_harness::accidents::Accident;
-use headwater_harness::internal::{Ability, Conditions};
+use headwater_harness::{Ability, Conditions};
 use headwater_protocol::CommitMode;
 use serde::Serialize;
 

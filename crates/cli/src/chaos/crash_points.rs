@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use headwater_harness::accidents::Testbed;
-use headwater_harness::internal::{Disruption, FaultTestbed};
+use headwater_harness::{Disruption, FaultTestbed};
 use headwater_protocol::CommitMode;
 
 use super::Chaos;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use headwater_client::Promotion;
 use headwater_harness::accidents::{Accident, Recovery, Testbed};
-use headwater_harness::internal::{Disruption, FaultTestbed, heal_until_stable, promote};
 use headwater_harness::proxy::Mode;
+use headwater_harness::{Disruption, FaultTestbed, heal_until_stable, promote};
 
 use super::catalog::Fault;
 use super::cluster::LEASE;

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use headwater_harness::internal::{FileDamage, files_with_extension};
+use headwater_harness::{FileDamage, files_with_extension};
 use headwater_wal::{OpenError, check_log, layers};
 
 /// The size of a segment file's header (`docs/internals/formats.md`).

@@ -7,11 +7,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_harness::accidents::{Recovery, Testbed};
-use headwater_harness::health;
-use headwater_harness::internal::{
-    Disruption, Explanation, FaultTestbed, Link, LivenessCheck, heal, make_rw,
-};
 use headwater_harness::load::Progress;
+use headwater_harness::{Disruption, Explanation, FaultTestbed, Link, LivenessCheck, heal, health, make_rw};
 use headwater_protocol::status::{NodeStatus, Role};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -5,9 +5,8 @@
 use std::time::{Duration, Instant};
 
 use headwater_harness::accidents::{Recovery, Testbed};
-use headwater_harness::health;
-use headwater_harness::internal::{
-    Disruption, FaultTestbed, HiddenSocket, TransportSwitches, heal, heal_until_stable,
+use headwater_harness::{
+    Disruption, FaultTestbed, HiddenSocket, TransportSwitches, heal, heal_until_stable, health,
 };
 use headwater_protocol::status::{NodeStatus, Role};
 use tokio::time::{sleep, timeout};

@@ -8,8 +8,8 @@ use headwater_client::{Client, Promoted, Promotion, PromotionError};
 use headwater_harness::accidents::{Disk, Recovery, Testbed};
 use headwater_harness::cluster::Node;
 use headwater_harness::health::Unhealthy;
-use headwater_harness::internal::{FaultTestbed, Link, heal};
 use headwater_harness::proxy::Mode;
+use headwater_harness::{FaultTestbed, Link, heal};
 use headwater_protocol::CommitMode;
 
 use super::{Chaos, cluster};

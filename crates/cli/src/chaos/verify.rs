@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use headwater_archive::Archive;
-use headwater_archive::internal::Request;
+use headwater_archive::{Archive, RestoreRequest};
 use headwater_harness::health::status;
-use headwater_harness::internal::{audited_contents, contents};
 use headwater_harness::offload::archive_read_bytes;
 use headwater_harness::snapshot::Snapshot;
+use headwater_harness::{audited_contents, contents};
 use headwater_protocol::CommitMode;
 
 use super::cluster::Cluster;
@@ -81,7 +80,7 @@ async fn restored(cluster: &Cluster, rw: usize) -> Result<Snapshot, String> {
     }
     let mut node = cluster.standalone("restored");
     let dir = node.data_dir();
-    let mut request = Request::new(&dir);
+    let mut request = RestoreRequest::new(&dir);
     request.commit = Some(CommitMode::Local);
     let restored = match Archive::open(&cluster.archive().display().to_string()) {
         Ok(archive) => request.restore_archive(&archive, |_, _| {}).await,

@@ -8,10 +8,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::RdmaFault;
-use headwater_protocol::internal::RdmaFallback;
-use headwater_rdma::verbs::internal::resolve_route;
-use headwater_rdma::verbs::{self, Request, Side};
+use headwater_attach::RdmaFault;
+use headwater_protocol::rdma_fallback::RdmaFallback;
+use headwater_rdma::verbs::{self, Request, Side, resolve_route};
 use headwater_rdma::{Export, Link, tcp};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use headwater_settings::internal::add_some_of_file;
 use headwater_settings::{Address, DEFAULT_PORT, Given, SettingError, de, switch};
 
 /// A file with one of these is a node's. No client's file has them.
@@ -20,7 +19,7 @@ impl NodeFile {
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Option<NodeFile>, SettingError> {
         let keys = [&NODE_KEYS[..], &CLIENT_KEYS].concat();
         let mut given = Given::new(keys.clone());
-        add_some_of_file(&mut given, path, text, &keys)?;
+        given.add_some_of_file(path, text, &keys)?;
         let has_any = |keys: &[&str]| keys.iter().any(|key| given.has(key));
         Ok((has_any(&NODE_KEYS) && !has_any(&CLIENT_KEYS)).then_some(NodeFile(given)))
     }

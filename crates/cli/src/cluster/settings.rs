@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use headwater_protocol::Consistency;
 use headwater_security::Identity;
-use headwater_settings::internal::add_some_of_file;
 use headwater_settings::{Given, SettingError, Source, de, file};
 
 use super::{ClusterArgs, NodeFile, Readers};
@@ -54,7 +53,7 @@ impl Settings {
             // Invalid TOML is reported below, with the name of the client's setting.
             node_file = NodeFile::parse(path, &text).ok().flatten();
             match node_file {
-                Some(_) => add_some_of_file(&mut given, path, &text, &SHARED_WITH_NODES)?,
+                Some(_) => given.add_some_of_file(path, &text, &SHARED_WITH_NODES)?,
                 None => given.add_file(path, &text)?,
             }
         }

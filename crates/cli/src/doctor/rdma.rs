@@ -3,8 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::{self, Trial};
-use headwater_attach::{AttachError, Peer};
+use headwater_attach::{AttachError, Peer, Trial};
 use headwater_harness::bench::machine::quantiles;
 use headwater_protocol::Epoch;
 use headwater_protocol::replication::{Hello, Transport};
@@ -135,10 +134,14 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
                 format!("a fetch takes p50 {}, p99 {}{limit}", units::time(p50), units::time(p99)),
             )
         }
-        Err(internal::Unavailable::Unsupported(_, why) | internal::Unavailable::NotConfigured(_, why)) => {
-            Check::ok(&check, format!("unavailable: {why}"))
-        }
-        Err(internal::Unavailable::NoAddress(fault) | internal::Unavailable::Broken { fault, .. }) => {
+        Err(
+            headwater_attach::Unavailable::Unsupported(_, why)
+            | headwater_attach::Unavailable::NotConfigured(_, why),
+        ) => Check::ok(&check, format!("unavailable: {why}")),
+        Err(
+            headwater_attach::Unavailable::NoAddress(fault)
+            | headwater_attach::Unavailable::Broken { fault, .. },
+        ) => {
             Check::warn(&check, format!("{} ({})", fault.cause.summary(), fault.detail), fault.cause.remedy())
         }
         Err(error) => {
@@ -149,7 +152,10 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
 }
 
 /// The times of some fetches, and whether the link has passed the whole proof.
-fn fetch_times(peer: &Peer, transport: Transport) -> Result<(Vec<Duration>, bool), internal::Unavailable> {
+fn fetch_times(
+    peer: &Peer,
+    transport: Transport,
+) -> Result<(Vec<Duration>, bool), headwater_attach::Unavailable> {
     // Only verbs can fail for the ring buffer, which it locks.
     let trial = Trial { peer, tos: None, has_ring: transport == Transport::Verbs, is_cancelled: &|| false };
     let link = trial.prove(transport)?;

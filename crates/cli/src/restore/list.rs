@@ -1,7 +1,6 @@
 //! `headwater restore` without `--to`.
 
-use headwater_archive::internal::{CopyListing, DataCopy};
-use headwater_archive::{Archive, ArchiveError, Checkpoint, Log};
+use headwater_archive::{Archive, ArchiveError, Checkpoint, CopyListing, DataCopy, Log};
 use headwater_protocol::Lsn;
 use headwater_protocol::text::Name;
 use headwater_wal::layers::{LayerName, cover};

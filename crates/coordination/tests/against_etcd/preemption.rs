@@ -1,7 +1,6 @@
 //! Taking the key from its holder.
 
 use futures_util::FutureExt;
-use headwater_coordination::internal::{allow_unfenced_preemption, awaits_only_holder, replace_unfenced};
 use headwater_coordination::{Coordinator, Error, Holding, Leadership, NotAcquired};
 use headwater_protocol::status::{ElectionFloor, LogPosition};
 use headwater_protocol::{Epoch, Lsn};
@@ -100,13 +99,13 @@ async fn a_holder_that_was_not_awaited_neither_records_an_epoch_nor_restores_the
     let etcd = Etcd::start().await;
     let proxy = Proxy::start(etcd.endpoint()).await;
     let ttl = PATIENCE * 4;
-    let a = serve(&allow_unfenced_preemption(coordinator(&[proxy.address()], ttl).await), "a", 1).await;
+    let a = serve(&coordinator(&[proxy.address()], ttl).await.allow_unfenced_preemption(), "a", 1).await;
     let others = coordinator(&[etcd.endpoint()], ttl).await;
     proxy.set(Mode::Held);
     let preempted = holding(&others).await;
-    assert!(awaits_only_holder(&preempted));
-    let (b, _fencing) = replace_unfenced(&others, &preempted, candidate("b", 2)).await.unwrap();
-    assert!(a.holds() && !awaits_only_holder(&holding(&others).await));
+    assert!(preempted.awaits_only_holder());
+    let (b, _fencing) = others.replace_unfenced(&preempted, candidate("b", 2)).await.unwrap();
+    assert!(a.holds() && !holding(&others).await.awaits_only_holder());
 
     // The key passes to the candidate by being released.
     b.resign().await.unwrap();

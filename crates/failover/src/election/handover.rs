@@ -28,7 +28,6 @@ const FOLLOWER_SPEEDUP: u32 = 2;
 
 /// How an RW gives up its role.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Departure {
     /// It runs this promotion.
     Switchover(Request),
@@ -38,7 +37,6 @@ pub enum Departure {
 
 /// Why an RW keeps its role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum NoHandover {
     /// Its disk has recovered, or it is no longer the RW.
     #[error("the disk is no longer full or slow")]
@@ -56,7 +54,6 @@ pub enum NoHandover {
 
 /// One node's observations of its own disk.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Handover {
     stalls: Stalls,
     /// The attempts since it was last an RW with a good disk. An RW needs more space than an RO, so nodes whose disks are

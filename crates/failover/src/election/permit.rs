@@ -3,11 +3,10 @@
 //! The permit is stored with the member list, and holds for one epoch. An RO stores that list before it confirms anything,
 //! so a promotion quorum knows the list of every RW that has served in a mode that waits for an RO.
 
-use headwater_protocol::CommitMode;
-use headwater_protocol::Epoch;
+use headwater_protocol::election::{ElectionMethod, ElectionPermit};
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::{ElectionMethod, ElectionPermit};
 use headwater_protocol::replication::Members;
+use headwater_protocol::{CommitMode, Epoch};
 
 use crate::NodeView;
 use crate::quorum::Quorum;

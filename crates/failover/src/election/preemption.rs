@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use headwater_protocol::internal::ElectionMethod;
+use headwater_protocol::election::ElectionMethod;
 use headwater_protocol::status::LogPosition;
 use headwater_protocol::{Epoch, Lsn};
 use thiserror::Error;
@@ -29,7 +29,6 @@ const REATTACH_GRACE: Duration = Duration::from_secs(2);
 
 /// The result of a status request to the holder's address.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Probe<'a> {
     /// The address refuses connections.
     Refused,
@@ -41,7 +40,6 @@ pub enum Probe<'a> {
 
 /// Why the holder cannot commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Fault {
     /// Its address refuses connections, or something other than that RW responds there.
     #[error("it is no longer running as the RW")]
@@ -62,7 +60,6 @@ pub enum Fault {
 
 /// One RO's observations of one holder.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Watchdog {
     id: Uuid,
     epoch: Epoch,
@@ -88,11 +85,6 @@ pub struct Elections {
     pub timeout: Duration,
     /// What chooses the node that starts the promotion.
     pub method: ElectionMethod,
-}
-
-/// Makes `watchdog` follow these settings.
-pub fn with_elections(watchdog: Watchdog, elections: Option<Elections>) -> Watchdog {
-    Watchdog { elections, ..watchdog }
 }
 
 impl Watchdog {
@@ -230,6 +222,11 @@ impl Watchdog {
         let terms = (self.epoch.get() / Epoch::TERM).saturating_sub(last_working.get() / Epoch::TERM);
         let lease_wait = if self.epoch.begins_term() { Duration::ZERO } else { self.lease * 5 / 4 };
         self.ttl * (1 + 2 * terms.clamp(1, TERMS_MAX) as u32) + lease_wait
+    }
+
+    /// Makes it follow these settings.
+    pub fn with_elections(self, elections: Option<Elections>) -> Watchdog {
+        Watchdog { elections, ..self }
     }
 }
 

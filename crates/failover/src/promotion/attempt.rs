@@ -4,7 +4,7 @@ use std::iter;
 use std::time::Duration;
 
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::internal::ElectionMethod;
+use headwater_protocol::election::ElectionMethod;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::{Epoch, LastRecord};

@@ -5,7 +5,6 @@ use thiserror::Error;
 
 /// Why an attempt promotes no node. Nodes are given by name.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// No RO with a data directory responded.
     #[error("no candidate")]

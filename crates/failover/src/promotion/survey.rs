@@ -19,7 +19,6 @@ pub struct Survey {
 
 /// Evidence of another attempt (F5).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Contention<'a> {
     /// None, or an RW serves regardless.
     Quiet,

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use headwater_failover::internal::{
-    DrillDetector, EtcdAccess, StartingNode, addresses_to_ask, is_isolated, is_same_list,
-};
 use headwater_failover::promotion::{Mode, RESTART_GRACE, Refusal};
-use headwater_failover::{NodeRole, NodeView};
-use headwater_protocol::internal::{is_unknown_address, unknown_address};
-use headwater_protocol::replication::Members;
+use headwater_failover::{
+    DrillDetector, EtcdAccess, NodeRole, NodeView, StartingNode, addresses_to_ask, is_isolated, is_same_list,
+};
+use headwater_protocol::replication::{Members, is_unknown_address, unknown_address};
 use headwater_protocol::{CommitMode, Epoch};
 
 use crate::fixtures::*;

@@ -1,9 +1,8 @@
 //! When a log in doubt makes a promotion wait for an absent member (F17).
 
-use headwater_failover::internal::next_absentees;
 use headwater_failover::promotion::{Mode, Refusal};
-use headwater_failover::{NodeRole, NodeView};
-use headwater_protocol::internal::Absence;
+use headwater_failover::{NodeRole, NodeView, next_absentees};
+use headwater_protocol::status::Absence;
 use headwater_protocol::{CommitMode, Epoch, Lsn};
 
 use crate::fixtures::*;

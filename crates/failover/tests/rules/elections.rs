@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog};
-use headwater_failover::internal::{
-    AbandonedPromises, Comeback, Elections, PromotionAttempt, Remedy, VoterView, grant_permit, stall_timeout,
-    voters_may_elect, with_elections,
-};
 use headwater_failover::promotion::{Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{
+    AbandonedPromises, Comeback, Elections, NodeRole, NodeView, PromotionAttempt, Remedy, VoterView,
+    grant_permit, stall_timeout, voters_may_elect,
+};
+use headwater_protocol::election::ElectionMethod::{self, Etcd, Voters};
+use headwater_protocol::election::ElectionPermit;
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::ElectionMethod::{self, Etcd, Voters};
-use headwater_protocol::internal::ElectionPermit;
 use headwater_protocol::{CommitMode, Epoch};
 
 use crate::fixtures::{
@@ -45,7 +44,7 @@ fn detached(ro: &NodeView) -> NodeView {
 fn watchdog(method: ElectionMethod) -> Watchdog {
     let mut watchdog = Watchdog::new(id(0), FIRST, stall_timeout(TIMEOUT));
     watchdog.lease = TIMEOUT / 2;
-    with_elections(watchdog, Some(Elections { timeout: TIMEOUT, method }))
+    watchdog.with_elections(Some(Elections { timeout: TIMEOUT, method }))
 }
 
 /// The first tick of a minute at which `is_due`, in milliseconds.

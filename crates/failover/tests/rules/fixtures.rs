@@ -1,8 +1,7 @@
 //! Clusters to decide about. Node `i` has the name `n<i>` and the address `host<i>`.
 
-use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request, Survey};
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::{Member, Members};
 use headwater_protocol::status::{FailoverStatus, LogPosition};

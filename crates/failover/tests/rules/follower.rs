@@ -16,6 +16,7 @@ fn history(later: &[(u64, u64)]) -> History {
         previous_chain: previous_end,
         lease_ms: 500,
         node: id(epoch as usize),
+        id: None,
     };
     History([(1, 0)].iter().chain(later).copied().map(start).collect())
 }

@@ -14,6 +14,7 @@ fn summary(committed: u64, end: u64) -> FailoverStatus {
         previous_chain: 0,
         lease_ms: 1000,
         node: id(i as usize),
+        id: None,
     };
     FailoverStatus::of_log(&History((0..20).map(start).collect()), Lsn::new(committed), Lsn::new(end))
 }

@@ -1,10 +1,9 @@
 //! What a promotion claims about lost writes, and the floor of a `local` cluster (F22, F23).
 
 use headwater_failover::floor::must_raise;
-use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promotion::{Choice, Mode, Refusal, Request, Survey};
 use headwater_failover::serving::proven_loss;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 use headwater_protocol::annotations::{Annotations, WriteLoss};
 use headwater_protocol::status::{ElectionFloor, LogPosition};
 use headwater_protocol::{Epoch, EpochStart, History, Lsn};
@@ -109,6 +108,7 @@ fn f23_a_loss_is_proven_only_by_a_write_that_the_log_lacks() {
         previous_chain: 0,
         lease_ms: 0,
         node: id(0),
+        id: None,
     };
     let history = History(vec![start(FIRST, 0, 0), start(NEXT_TERM, 4096, 800)]);
     let loss = |applied, epoch, write| {

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Elector, Nomination, Position};
-use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promotion::{Choice, Mode, RESTART_GRACE, Refusal, Survey};
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 
 use crate::fixtures::{cluster, id, log, plan, promises, set_log};
 

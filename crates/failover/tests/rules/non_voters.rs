@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Fault, may_preempt};
-use headwater_failover::internal::{can_hand_over, needs_successor};
 use headwater_failover::promotion::{Mode, Refusal};
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, can_hand_over, needs_successor};
 
 use crate::fixtures::*;
 

@@ -2,11 +2,10 @@
 
 use std::collections::HashMap;
 
-use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promise::{Promises, Rejection};
 use headwater_failover::promotion::{Contention, Mode, Promise, Refusal, Request, Survey};
 use headwater_failover::serving::may_step_down;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Pledge;
 use proptest::collection::vec;

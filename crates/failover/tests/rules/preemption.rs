@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use headwater_failover::election::{Fault, Probe, Watchdog, may_preempt, promoted_may_preempt};
-use headwater_failover::internal::finds_holder_serving;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, finds_holder_serving};
 use headwater_protocol::Lsn;
 
 use crate::fixtures::{FIRST, NEXT_TERM, changed, cluster, id, log, set_log, start_epoch};

@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 use std::mem::discriminant;
 
-use headwater_failover::NodeRole;
 use headwater_failover::follower::{Follower, LocalLog, Report, Verdict};
-use headwater_failover::internal::PromotionAttempt;
 use headwater_failover::promise::Promises;
 use headwater_failover::promotion::{Mode, Refusal, Request, Survey};
 use headwater_failover::quorum::Quorum;
 use headwater_failover::startup::may_resume;
+use headwater_failover::{NodeRole, PromotionAttempt};
 use headwater_protocol::order::Pledge;
 use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, EpochStart, History, Lsn};
@@ -34,6 +33,7 @@ fn history(epochs: &Epochs) -> History {
         previous_chain: previous_end,
         lease_ms: 0,
         node: id(rw),
+        id: None,
     };
     History(epochs.iter().map(start).collect())
 }

@@ -11,7 +11,6 @@ use crate::cluster::Node;
 
 /// The contents of a replacement disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Disk {
     /// No files.
     Empty,
@@ -21,7 +20,6 @@ pub enum Disk {
 
 /// What the operator does while a cluster recovers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Recovery {
     /// Nothing.
     Unattended,

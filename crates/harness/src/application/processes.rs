@@ -13,7 +13,6 @@ const KINDS: [(&str, &str, bool); 3] =
 
 /// Three applications. Three rounds of [`disturb`](Self::disturb) and [`recover`](Self::recover) kill each one once,
 /// freeze it once, and leave it running once.
-#[non_exhaustive]
 pub struct Applications {
     /// The processes: over shm, over tcp, and over tcp with a read lease.
     pub processes: [Node; 3],

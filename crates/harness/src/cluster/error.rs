@@ -5,7 +5,6 @@ use headwater_client::ClientError;
 
 /// Why a node is not running.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LaunchError {
     /// Its program was not found.
     #[error(

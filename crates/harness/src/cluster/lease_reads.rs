@@ -11,7 +11,6 @@ pub fn lease_reads(status: &NodeStatus) -> u64 {
 
 /// Sums lease reads over nodes whose counters restart.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct LeaseReadTally {
     /// The last sample, by node name.
     last: BTreeMap<String, u64>,

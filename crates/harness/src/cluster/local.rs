@@ -26,7 +26,6 @@ pub struct LocalCluster {
 
 /// How a [`LocalCluster`] differs from the default one.
 #[derive(Clone, Copy, Default, Debug)]
-#[non_exhaustive]
 pub struct LocalOptions<'a> {
     /// Flags of every node.
     pub flags: &'a [(&'static str, String)],
@@ -37,7 +36,6 @@ pub struct LocalOptions<'a> {
 }
 
 /// A running node of a [`LocalCluster`].
-#[non_exhaustive]
 pub struct Member {
     /// Its process.
     pub node: Node,

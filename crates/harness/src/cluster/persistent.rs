@@ -33,7 +33,6 @@ struct Supervised {
 }
 
 /// A change in a [`PersistentCluster`].
-#[non_exhaustive]
 pub enum ClusterEvent {
     /// For the first time, there is an RW and every RO is attached. It has the nodes' reports, in their order.
     Ready(Vec<NodeReport>),

@@ -7,7 +7,6 @@ use headwater_protocol::CommitMode;
 
 /// What the injected faults let a node do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Ability {
     /// It can be the RW, confirm writes and count toward a promotion quorum.
     Full,
@@ -19,7 +18,6 @@ pub enum Ability {
 
 /// What the files of a reachable member prove about writes beyond the longest reachable log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum LogEvidence {
     /// The member never had such a write.
     Intact,
@@ -31,7 +29,6 @@ pub enum LogEvidence {
 
 /// A cluster and its present faults. Nodes are identified by their index.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Conditions {
     /// *k*: the number of ROs that a commit waits for.
     replicas: usize,

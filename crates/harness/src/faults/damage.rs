@@ -10,7 +10,6 @@ pub const BLOCK_BYTES: u64 = 4096;
 
 /// What happens to one file. Offsets are in bytes from its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum FileDamage {
     /// One bit is inverted.
     FlipBit {

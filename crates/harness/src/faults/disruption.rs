@@ -7,7 +7,6 @@ use crate::proxy::Block;
 
 /// How the link from one host to another is broken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Link {
     /// Every packet is lost. Data in the other direction still arrives.
     DropsPackets,
@@ -45,7 +44,6 @@ impl fmt::Display for Link {
 
 /// One fault of processes or links. It lasts until the testbed ends it, at the latest until the cluster is healed.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Disruption<'a> {
     /// These nodes are killed, in this order.
     Kill(&'a [usize]),

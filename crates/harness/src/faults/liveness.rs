@@ -15,7 +15,6 @@ const EXPLANATION_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Why writes have not resumed yet. `W` names the reasons for which a cluster may wait.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Explanation<W> {
     /// Nothing explains the outage, so its time limit keeps running.
     None,

@@ -35,7 +35,6 @@ impl Drop for HiddenSocket {
 ///
 /// They are read from its log, because its status cannot tell a switch from a reconnection after a failure.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
 pub struct TransportSwitches {
     /// The links that it closed in favour of a faster one.
     pub begun: u64,

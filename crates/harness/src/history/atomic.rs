@@ -43,7 +43,6 @@ pub(crate) const APPENDED: &str = "atomic-load/appends";
 
 /// A rule that a correct history satisfies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Rule {
     /// A commit takes effect only if its conditions hold and its operations fit, and reports their effects.
     /// No stale write to a deleted shard takes effect.
@@ -75,7 +74,6 @@ pub enum Rule {
 
 /// A violation of a rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Violation {
     /// The violated rule.
     pub rule: Rule,
@@ -91,7 +89,6 @@ impl fmt::Display for Violation {
 
 /// The number of calls of each kind.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Counts {
     /// Commits that took effect.
     pub committed: u64,

@@ -19,8 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use fastrand::Rng;
-use headwater_client::view_internal::Local;
-use headwater_client::{Client, ClientError, Options, ReadFrom};
+use headwater_client::{Client, ClientError, Local, Options, ReadFrom};
 use headwater_protocol::ShardName;
 use tokio::sync::{RwLock, mpsc, watch};
 

@@ -39,7 +39,6 @@ pub trait Endpoint: Send + 'static {
 
 /// What a client has done so far.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Activity {
     /// Its calls, by outcome.
     pub counts: crate::history::Counts,

@@ -182,7 +182,7 @@ impl Producer {
 
     async fn check_user(&self) -> Result<()> {
         match &self.call.caller.login {
-            Some(login) if login.renew().await?.shards != login.user.shards => {
+            Some(login) if login.renew().await?.prefixes != login.user.prefixes => {
                 Err(ApiError::denied("the user's prefixes have changed"))
             }
             _ => Ok(()),

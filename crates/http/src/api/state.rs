@@ -14,7 +14,6 @@ use crate::auth::{Authenticator, Login};
 use crate::peer::Peer;
 
 /// The settings of the data API.
-#[non_exhaustive]
 pub struct ApiOptions {
     pub(super) entry_bytes_max: usize,
     hosts: Vec<String>,

@@ -1,6 +1,6 @@
 //! Metrics of degraded states, memory and the archive.
 
-use headwater_protocol::internal::RdmaFallback;
+use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::status::{NodeReport, ProblemKind};
 
 use super::Text;

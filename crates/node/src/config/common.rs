@@ -1,20 +1,27 @@
 //! The settings that every role uses.
 
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use headwater_settings::{Address, DEFAULT_PORT, InvalidValue, de};
+use headwater_settings::{Address, DEFAULT_PORT, InvalidValue, de, number};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{ConfigError, LogFilter};
-use crate::internal::settings::{Settings, declare_settings, require, show_duration};
+use super::{
+    ConfigError, LogFilter, Settings, declare_settings, duration_or_off, off_or_within, require,
+    show_duration, show_duration_or_off,
+};
+use crate::memory::Quota;
 
 /// The longest duration. Adding it to an `Instant` cannot overflow.
-pub(super) const TIME_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const TIME_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-// Released programs may name every field of this struct, so it gets no new ones. They belong in `HostSettings`.
+/// The longest `busy_poll`. `headwater-server` asserts that it equals the limit of `headwater-rdma`, on which this
+/// crate does not depend.
+pub const BUSY_POLL_MAX: Duration = Duration::from_secs(1);
+
 declare_settings! {
     /// The settings that every role uses.
     #[derive(Clone, Debug)]
@@ -63,6 +70,14 @@ declare_settings! {
             section: (Node, 50),
             placeholder: "TIME",
             help: "Deadline of requests that specify none",
+        },
+        pub session_threads: Option<NonZero<usize>> {
+            default: None,
+            parse: "session_threads",
+            section: (Node, 60),
+            placeholder: "N|auto",
+            help: "Threads that serve clients [default: auto]\n\n\
+                   From 1 to 1024. auto is one fewer than the cores, but at least 1.",
         },
         pub listen: String {
             default: "127.0.0.1:7600".into(),
@@ -121,6 +136,25 @@ declare_settings! {
                    address, or the given address. It skips loopback and link-local IPv6 addresses. Name an \
                    address to select one of a device's ports or VLANs, or a bond.\n\n\
                    With TLS, auto selects no device, because RDMA traffic is not encrypted.",
+        },
+        pub rdma_tos: Option<u8> {
+            default: None,
+            parse: "rdma_tos",
+            section: (Network, 120),
+            placeholder: "0..255|auto",
+            help: "Type of service of RDMA links [default: auto]\n\n\
+                   It is 4 x DSCP + ECN, and selects the lossless traffic class on RoCE. Set the same on \
+                   all nodes. auto keeps the system's.",
+        },
+        pub busy_poll: Option<Duration> {
+            default: None,
+            parse: "duration_or_off",
+            show: "show_duration_or_off",
+            check: |time| off_or_within(*time, ..=BUSY_POLL_MAX, format!("at most {BUSY_POLL_MAX:?}")),
+            section: (Network, 130),
+            placeholder: "TIME|off",
+            help: "How long replication threads poll after the last record\n\n\
+                   Up to 1s; then they sleep. Polling lowers latency, and takes a core for each link.",
         },
         pub secret_file: Option<String> {
             default: None,
@@ -183,6 +217,14 @@ declare_settings! {
             help: "Log growth that triggers a checkpoint\n\n\
                    If the last checkpoint is larger, its size applies instead.",
         },
+        pub disk_headroom: Quota {
+            default: Quota::Auto,
+            section: (Storage, 60),
+            placeholder: "SIZE|auto|off",
+            help: "Space that appends leave free, so that a full disk can be emptied\n\n\
+                   Truncates, deletes and retention can use it. auto is what new checkpoints and a \
+                   compaction need.",
+        },
         pub log_keep_bytes: ByteSize {
             default: ByteSize::gib(1),
             parse: "de::bytes",
@@ -212,6 +254,26 @@ declare_settings! {
             help: "Interval at which the RW archives new log\n\n\
                    The RW also uploads after every 8MiB of log, and for up to 5s in a graceful shutdown. \
                    Each upload is a new object, so a longer interval means fewer objects to list.",
+        },
+        pub scrub_every: Option<Duration> {
+            default: Some(Duration::from_hours(24)),
+            parse: "duration_or_off",
+            show: "show_duration_or_off",
+            check: |every| off_or_within(*every, Duration::from_millis(10)..=TIME_MAX, "10ms to 30 days"),
+            section: (Storage, 100),
+            placeholder: "TIME|off",
+            help: "Interval at which the node verifies and repairs its files\n\n\
+                   From 10ms to 30 days. A pass covers the log, checkpoints and history files. It also \
+                   follows each start, and reads 4MiB per second. In each pass, the RW downloads 1/30 of \
+                   the offloaded history files.",
+        },
+        pub feed_wal: Switch {
+            default: Switch::On,
+            parse: "de::keyword",
+            section: (Storage, 110),
+            placeholder: "on|off",
+            help: "Serve recent feed positions from the WAL, including removed entries\n\n\
+                   With off, a feed never has a removed entry, and reports a gap instead.",
         },
         pub fsync: Fsync {
             default: Fsync::On,
@@ -248,7 +310,6 @@ pub enum Fsync {
 /// A setting that is `on` or `off`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Switch {
     On,
@@ -314,4 +375,26 @@ fn rdma<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
 
 fn log<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
     de::parsed(input, LogFilter::parse).map(|filter| filter.directives)
+}
+
+fn rdma_tos<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
+    let tos = de::optional(input, |text| {
+        if text.trim().eq_ignore_ascii_case("auto") {
+            return Ok(None);
+        }
+        let tos = number(text).ok().and_then(|tos| u8::try_from(tos).ok());
+        tos.map(Some)
+            .ok_or_else(|| Error::custom("expected auto or a number from 0 to 255, such as 104 for DSCP 26"))
+    });
+    Ok(tos?.flatten())
+}
+
+fn session_threads<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZero<usize>>, D::Error> {
+    let Some(value) = Option::<serde_json::Value>::deserialize(input)? else { return Ok(None) };
+    let threads = de::parsed(value, |text| match number(text) {
+        Ok(threads @ 1..=1024) => Ok(NonZero::new(threads as usize)),
+        _ if text.trim().eq_ignore_ascii_case("auto") => Ok(None),
+        _ => Err("expected auto or a number from 1 to 1024"),
+    });
+    threads.map_err(Error::custom)
 }

@@ -22,7 +22,7 @@ use super::{ConfigError, Setting};
 /// ```
 /// use std::time::Duration;
 ///
-/// use headwater_node::internal::settings::{Settings, declare_settings, show_duration, within};
+/// use headwater_node::config::{Settings, declare_settings, show_duration, within};
 /// use headwater_settings::de;
 ///
 /// declare_settings! {
@@ -80,10 +80,10 @@ macro_rules! __declare_settings {
         }
 
         impl Settings for $name {
-            const DECLARATIONS: &[$crate::internal::settings::Declaration] = &[$(
-                $crate::internal::settings::Declaration::new(
+            const DECLARATIONS: &[$crate::config::Declaration] = &[$(
+                $crate::config::Declaration::new(
                     $crate::config::Setting(stringify!($key), $placeholder, $help),
-                    $crate::internal::settings::Section::$section,
+                    $crate::config::Section::$section,
                     $position,
                 ),
             )*];
@@ -120,7 +120,6 @@ pub trait Settings {
 }
 
 /// How `--help`, the man page and the reference present a setting.
-#[non_exhaustive]
 pub struct Declaration {
     /// The key, the placeholder and the help text.
     pub setting: Setting,
@@ -139,7 +138,6 @@ impl Declaration {
 
 /// The sections of `--help`, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Section {
     Node,

@@ -19,7 +19,6 @@ const REFUSALS_MAX: usize = 32;
 const REFUSAL_GRACE: Duration = Duration::from_millis(500);
 
 /// Whether a connection gets a session, and the account that it is charged to.
-#[non_exhaustive]
 pub struct Admission {
     /// The connection's memory.
     pub account: Account,

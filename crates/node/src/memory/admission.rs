@@ -4,7 +4,6 @@ use super::Plan;
 
 /// A write's effect on memory usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Demand {
     /// The memory of its new entries and shards.
     pub added: u64,
@@ -14,7 +13,6 @@ pub struct Demand {
 
 /// How much memory a write frees, compared with what it adds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Frees {
     /// It removes no entry.
     Nothing,

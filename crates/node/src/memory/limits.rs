@@ -8,7 +8,6 @@ use super::{Resident, cgroup};
 
 /// The limits in bytes; `None` where there is none, or where it cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Limits {
     /// The host's memory, without swap.
     pub ram: Option<u64>,

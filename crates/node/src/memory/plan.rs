@@ -26,7 +26,6 @@ const ARCHIVE_BUFFERS: u64 = 32 * MIB;
 
 /// A size that can also be `auto` or `off`, such as the setting `memory_quota`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum Quota {
     /// Derived from the process's limits.
     #[default]
@@ -50,7 +49,6 @@ impl Quota {
 
 /// What a node needs besides its data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Needs {
     /// The setting `ring_bytes`.
     pub ring: u64,
@@ -64,7 +62,6 @@ pub struct Needs {
 
 /// The bounds on a node's memory, in bytes. The default has none.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Plan {
     /// The usage beyond which the RW rejects appends.
     pub quota: u64,

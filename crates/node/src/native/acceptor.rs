@@ -147,7 +147,7 @@ impl<S: Service> Acceptor<S> {
 
     /// Passes a replication connection to the role, if its user may replicate.
     fn attach(&self, mut stream: Wire, principal: Principal) -> io::Result<()> {
-        if let Some(users) = self.guard.users.as_ref().filter(|users| users.may_embed(&principal)) {
+        if let Some(users) = self.guard.users.as_ref().filter(|_| principal.may_embed()) {
             stream.set_access(users.track(&principal, true));
         }
         if principal.may_attach() {

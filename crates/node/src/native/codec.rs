@@ -2,9 +2,10 @@
 
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::feed::{self, FeedChange};
+use headwater_protocol::forwarding::Hop;
 use headwater_protocol::frame::{Frame, Outgoing};
-use headwater_protocol::internal::{Hop, WriteAttempt};
 use headwater_protocol::request::Request;
+use headwater_protocol::request_id::WriteAttempt;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Consistency, Entry, Lsn, Malformed, PackedMeta, ShardInfo, v2};
 
@@ -108,7 +109,6 @@ pub(crate) fn message(request: v2::Request) -> Message {
         v2::Request::WithId(parts) => return message_with_id(*parts),
         v2::Request::WithMeta(request) => return message_with_meta(*request),
         v2::Request::Forwarded(parts) => return forwarded_message(*parts),
-        _ => return Message::Unsupported,
     })
 }
 

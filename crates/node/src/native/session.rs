@@ -27,11 +27,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::internal::Forward;
 use crate::memory::{BufferCharge, Memory, SocketMeter};
 use crate::request::gated::Gated;
 use crate::request::view::Syncs;
-use crate::{Gate, Handled, Service, Stop, pace};
+use crate::{Forward, Gate, Handled, Service, Stop, pace};
 use deferred::Deferred;
 use in_flight::InFlight;
 use input::Input;

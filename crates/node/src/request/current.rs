@@ -310,6 +310,11 @@ impl Current {
         self.ended.send_replace(());
         self.ended.closed().await;
     }
+
+    /// Makes later roles pass their health through `probe`, which adds what the node knows about etcd and elections.
+    pub fn set_failover_probe(&self, probe: impl Fn(&mut HealthStatus) + Send + Sync + 'static) {
+        *self.failover_probe.write() = Some(Arc::new(probe));
+    }
 }
 
 #[cfg(test)]

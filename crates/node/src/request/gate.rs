@@ -2,13 +2,13 @@
 
 pub(crate) mod permissions;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures_util::future::BoxFuture;
 use headwater_protocol::Error;
-use headwater_protocol::internal::Author;
+use headwater_protocol::forwarding::Author;
 use headwater_protocol::text::Name;
-use headwater_security::{Access, Guard, Principal, Role, Users};
+use headwater_security::{Access, Guard, Principal, Users};
 
 use self::permissions::Permissions;
 use crate::memory::{Account, BufferCharge};
@@ -20,10 +20,9 @@ const NAME_BYTES: usize = 48;
 /// A connection's fixed share of memory covers requests of up to this size in total.
 pub(crate) const UNCHARGED_BYTES: usize = 4 << 10;
 
-static UNRESTRICTED: Principal = Principal { name: String::new(), role: Role::Admin, shards: String::new() };
+static UNRESTRICTED: LazyLock<Principal> = LazyLock::new(Principal::unrestricted);
 
 /// One client's permissions and memory.
-#[non_exhaustive]
 pub struct Gate {
     user: Option<Arc<Principal>>,
     account: Account,
@@ -41,7 +40,6 @@ pub struct Gate {
 ///     current.serve(operation, origin).await;
 /// }
 /// ```
-#[non_exhaustive]
 pub struct Admitted {
     operation: Operation,
     charge: Option<BufferCharge>,
@@ -85,7 +83,7 @@ impl Gate {
     /// The client's user.
     #[inline]
     pub fn user(&self) -> &Principal {
-        self.user.as_deref().unwrap_or(&UNRESTRICTED)
+        self.user.as_deref().unwrap_or_else(|| &UNRESTRICTED)
     }
 
     /// The connection's memory.

@@ -14,7 +14,6 @@ use crate::{Acknowledger, Reply, Uncommitted};
 
 /// When a request arrived, and from which connection.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Origin<'a> {
     /// Read from the clock after the request's last byte had arrived (R1).
     pub arrival: Instant,
@@ -36,7 +35,6 @@ impl<'a> Origin<'a> {
 }
 
 /// When and how a request gets its reply.
-#[non_exhaustive]
 pub enum Handled {
     /// An immediate reply.
     Now(Reply),
@@ -51,11 +49,6 @@ pub enum Handled {
 }
 
 impl Handled {
-    /// The reply to a request that a role does not implement.
-    pub fn unsupported() -> Handled {
-        unsupported().into()
-    }
-
     /// Waits for the reply; for a stream, the first one.
     pub async fn reply(self) -> Reply {
         match self.prepared().await {

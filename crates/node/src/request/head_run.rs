@@ -19,7 +19,6 @@ const HEADS_MAX: usize = 128;
 
 /// Head requests with one arrival time and consistency level. Executing it queues their responses, so a role must
 /// check all its conditions first.
-#[non_exhaustive]
 pub struct HeadRun<'a> {
     /// When the last of them had arrived (R1).
     pub arrival: Instant,
@@ -111,7 +110,7 @@ mod tests {
     #[test]
     fn a_run_ends_before_a_forbidden_shard_another_level_or_the_end_of_its_memory() {
         use Consistency::{Eventual, Strong};
-        let principal = Principal { shards: "a".into(), ..Principal::unrestricted() };
+        let principal = Principal { prefixes: vec!["a".into()], ..Principal::unrestricted() };
         let gate = Gate::new(Some(principal.into()), Account::unbounded());
         for (second, room, served) in [
             (("a", Eventual), 999, 3),

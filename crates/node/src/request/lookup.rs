@@ -9,7 +9,6 @@ use crate::Reply;
 
 /// A read of one instant, with its limits clamped to the protocol's.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Lookup {
     Head(ShardName),
@@ -34,7 +33,6 @@ pub enum Lookup {
 
 /// The result of a [`Lookup`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Found {
     /// The read is complete, or has failed.
     Reply(Reply),

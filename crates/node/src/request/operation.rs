@@ -14,7 +14,6 @@ use crate::{Prefix, ViewRequest};
 
 /// A request. The messages of [`headwater_protocol`] with the same names document the fields.
 #[derive(Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Operation {
     Read(Read, Consistency),
@@ -45,7 +44,6 @@ pub enum Operation {
 ///
 /// `with_meta` requests a [`Reply::WithMeta`](crate::Reply::WithMeta).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Read {
     Head {
@@ -97,7 +95,6 @@ pub enum Read {
 
 /// A write.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Write {
     CompareAndSet { shard: ShardName, expected: Option<Seqno>, data: Bytes },

@@ -5,7 +5,6 @@ use headwater_security::Principal;
 
 /// A requested prefix. Authorization narrows it to the parts that the user can access.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Prefix {
     /// At least one prefix. They are sorted and disjoint, so their names follow each other in order.
     parts: Vec<String>,

@@ -10,7 +10,6 @@ use headwater_shard_log::query::Scanned;
 
 /// The result of an [`Operation`](crate::Operation). A watch has many.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Reply {
     Head {

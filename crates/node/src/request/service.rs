@@ -10,11 +10,10 @@ use headwater_security::Wire;
 use headwater_shard_log::ShardLog;
 use uuid::Uuid;
 
-use crate::{Counters, Handled, HeadRun, Lookup, Operation, Origin};
+use crate::{Admitted, Counters, Handled, HeadRun, Lookup, Operation, Origin};
 
 /// The RW, as a role knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct WriteTarget {
     /// The cluster of both nodes.
     pub cluster_id: Uuid,
@@ -27,6 +26,12 @@ impl WriteTarget {
     pub fn new(cluster_id: Uuid, upstream: Option<(String, Epoch)>) -> WriteTarget {
         WriteTarget { cluster_id, upstream }
     }
+}
+
+/// Sends the writes of native clients to the RW. Only a higher crate can, because it needs the client library.
+pub trait Forward: Send + Sync {
+    /// Starts a write, or a request for the log's end, that an RO has admitted. Must not block.
+    fn start(self: Arc<Self>, admitted: Admitted, origin: Origin<'_>) -> Handled;
 }
 
 /// The request handler of a role: the RW or an RO.

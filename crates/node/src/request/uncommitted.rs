@@ -18,7 +18,6 @@ pub trait Acknowledger: Send + Sync + 'static {
 }
 
 /// A write that was appended. Its reply may be sent only as its [`Acknowledger`] allows.
-#[non_exhaustive]
 pub struct Uncommitted {
     /// The reply if it commits.
     pub reply: Reply,

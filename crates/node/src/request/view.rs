@@ -17,7 +17,6 @@ use crate::{FeedSource, Origin, Reply};
 
 /// The fields of an [`Operation::View`](crate::Operation::View).
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ViewRequest {
     pub(crate) prefix: String,
     pub(crate) start: Option<Box<FeedStart>>,

@@ -22,7 +22,6 @@ pub const OBJECT_BYTES: u64 = 512;
 /// A table of format 2.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Definition {
     /// How rows map to entries.
     pub shape: Shape,
@@ -35,7 +34,6 @@ pub struct Definition {
 /// How a table's rows map to entries.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Shape {
     /// One row per entry.
     Log,
@@ -45,7 +43,6 @@ pub enum Shape {
 
 /// Why a catalog cannot be read.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum Unreadable {
     /// A later release wrote it.
     #[error("format {0} is unknown to this node")]

@@ -19,7 +19,6 @@ pub struct Policies {
 
 /// A change to the policies.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PolicyChange {
     /// The new policy. A removal uses only its prefix.
     pub policy: RetentionPolicy,

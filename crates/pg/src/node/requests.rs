@@ -38,7 +38,6 @@ impl State {
             Earlier::Live(Bounds { lo, head, lsn }) => {
                 Some(State::Live { lo: number_of(lo), head: number_of(head), lsn })
             }
-            _ => None,
         }
     }
 

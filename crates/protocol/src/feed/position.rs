@@ -21,7 +21,6 @@ const PREFIX: u8 = 16;
 
 /// What a feed has passed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Cursor {
     /// The LSN of the last change; 0 among the entries without one.
     pub lsn: Lsn,
@@ -131,7 +130,7 @@ impl LogId {
         let epoch = log.history.0.iter().rfind(|epoch| epoch.start < lsn).map_or(0, |epoch| {
             let words = [epoch.epoch.get(), epoch.start.get(), epoch.previous_chain].map(u64::to_le_bytes);
             let hash = xxh3_64_with_seed(words.as_flattened(), xxh3_64(epoch.node.as_bytes())) as u32;
-            hash ^ epoch.id().map_or(0, u32::from)
+            hash ^ epoch.id.map_or(0, u32::from)
         });
         LogId { cluster: xxh3_64(log.cluster_id.as_bytes()) as u32, epoch }
     }

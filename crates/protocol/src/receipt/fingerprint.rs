@@ -11,7 +11,6 @@ use crate::{Lsn, Seqno, ShardName};
 
 /// A hash of a write's contents. It omits the commit mode and the deadline, which a repetition may change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Fingerprint(pub(super) u64);
 
 impl Fingerprint {

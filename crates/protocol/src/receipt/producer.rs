@@ -48,7 +48,6 @@ impl Receipt {
 
 /// One append of a producer, without its data.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ProducerAppend {
     /// The shard of the receipts.
     pub producer: ShardName,

@@ -34,7 +34,6 @@ impl Hello {
 
 /// Identifies the log that the LSNs of a layer or a feed refer to.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Lineage {
     /// The cluster id.
     pub cluster_id: Uuid,
@@ -68,7 +67,6 @@ impl Lineage {
 
 /// Requests one layer.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Request {
     /// The layer must contain the LSN after this one.
     pub after: Lsn,
@@ -84,7 +82,6 @@ impl Request {
 /// A message from the sender.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Response {
     /// Accepts the `hello`.
     Layers {
@@ -126,6 +123,7 @@ mod tests {
             previous_chain: 0,
             lease_ms: 0,
             node: Uuid::nil(),
+            id: None,
         });
         Lineage::new(Uuid::nil(), History(epochs.collect()))
     }

@@ -6,7 +6,6 @@ use crate::limits::SHARD_NAME_BYTES_MAX;
 
 /// A complete frame that decodes as a head or scan, with or without metadata, unless its name or seqno is invalid.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct PeekedRead<'a> {
     /// The frame, with its length word.
     pub frame: &'a [u8],

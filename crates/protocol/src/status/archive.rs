@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// How well the archive keeps up with the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ArchiveStatus {
     /// The setting `archive_every`.
     pub interval_ms: u64,

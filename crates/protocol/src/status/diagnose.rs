@@ -13,7 +13,7 @@ use super::{
     ReadLeaseState, Role, Tolerance, UpstreamStatus,
 };
 use crate::CommitMode;
-use crate::internal::verbs_reason;
+use crate::rdma_fallback::verbs_reason;
 use crate::replication::Member;
 
 const LAG_MAX_MS: u64 = 1_000;

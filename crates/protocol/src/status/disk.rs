@@ -7,7 +7,6 @@ use super::HealthStatus;
 /// How much of the disk is left for appends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DiskStatus {
     /// The free space beyond the headroom.
     pub available_bytes: u64,

@@ -6,7 +6,6 @@ use crate::Lsn;
 
 /// An RW's embedded replicas, and its settings for them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EmbeddedStatus {
     /// The setting `embedded_max`.
     pub max: u64,
@@ -18,7 +17,6 @@ pub struct EmbeddedStatus {
 
 /// An attached embedded replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EmbeddedReplica {
     /// The name that its application chose. It need not be unique.
     pub name: String,

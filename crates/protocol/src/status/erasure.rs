@@ -7,7 +7,6 @@ use crate::Lsn;
 /// What is left of the entries that were removed before the last erasure record.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ErasureStatus {
     /// The LSN of that record.
     pub lsn: Lsn,

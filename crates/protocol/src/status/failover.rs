@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::annotations::Annotations;
-use crate::internal::Absence;
 use crate::{CommitMode, Epoch, EpochStart, History, Lsn};
 
 /// How many of a log's latest epochs a status lists.
@@ -13,7 +12,6 @@ const EPOCHS_MAX: usize = 16;
 /// A summary of a node's log, and its part in a failover.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FailoverStatus {
     /// This RO has been promoted, and waits for the previous epoch's leases to expire.
     pub candidate: bool,
@@ -57,10 +55,27 @@ pub struct FailoverStatus {
     pub annotations: Annotations,
 }
 
+/// An RW's record that some members have confirmed none of its writes after `lsn` (F17).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Absence {
+    /// The RW's epoch. The record says nothing about a later one.
+    pub epoch: Epoch,
+    /// The end of the RW's log when it stopped counting them.
+    pub lsn: Lsn,
+    /// Their ids.
+    pub nodes: Vec<Uuid>,
+}
+
+impl Absence {
+    /// An absence with these fields.
+    pub fn new(epoch: Epoch, lsn: Lsn, nodes: Vec<Uuid>) -> Absence {
+        Absence { epoch, lsn, nodes }
+    }
+}
+
 /// How many more members can fail. Each is assumed to take a member of etcd with it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Tolerance {
     /// With this many fewer, enough remain to commit.
     pub writes: usize,
@@ -72,7 +87,6 @@ pub struct Tolerance {
 
 /// The part of a `local` RW's log that a node needs in order to be elected (F22).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ElectionFloor {
     /// A position that the RW has committed.
     pub position: LogPosition,
@@ -89,7 +103,6 @@ impl ElectionFloor {
 
 /// A position in the log of one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogPosition {
     /// The epoch.
     pub epoch: Epoch,

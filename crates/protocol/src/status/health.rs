@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::DiskStatus;
-use crate::internal::{ElectionMethod, EtcdMembers};
+use crate::election::{ElectionMethod, EtcdMembers};
 
 /// The facts that [`NodeReport::problems`](super::NodeReport::problems) needs beyond the rest of the report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HealthStatus {
     /// The process's resident memory; `None` if `/proc` is unavailable.
     pub memory_bytes: Option<u64>,
@@ -83,7 +82,6 @@ pub struct HealthStatus {
 /// What an RO found when it last tried to elect an RW.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ElectionStatus {
     /// The highest epoch that etcd has recorded. Only a later one can start.
     pub etcd_epoch: Option<crate::Epoch>,
@@ -96,7 +94,6 @@ pub struct ElectionStatus {
 
 /// A step of a wall clock by more than 2 s.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClockJump {
     /// Its size; negative for a jump back.
     pub by_ms: i64,

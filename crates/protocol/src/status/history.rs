@@ -7,7 +7,6 @@ use crate::Lsn;
 /// The entries that a node has moved from memory to its disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HistoryStatus {
     /// The number of history files on the disk.
     pub files: u64,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The memory that a node's shards and clients take, and may take.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemoryStatus {
     /// The data and the overhead of all resident entries and shards. On the RW, it includes uncommitted writes.
     pub used_bytes: u64,

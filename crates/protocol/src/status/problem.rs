@@ -9,7 +9,6 @@ macro_rules! problem_kinds {
     ($($kind:ident = $number:literal, $name:literal, $severity:ident, $summary:literal, $remedy:literal;)*) => {
         /// A degraded state. Kinds are ordered by urgency, the most urgent first.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        #[non_exhaustive]
         pub enum ProblemKind {
             $(#[doc = $summary] $kind = $number,)*
         }
@@ -163,7 +162,6 @@ impl PartialOrd for ProblemKind {
 /// How serious a problem is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Severity {
     /// The cluster works with less redundancy, capacity or visibility.
     Warning,
@@ -173,7 +171,6 @@ pub enum Severity {
 
 /// One occurrence of a degraded state. Its JSON includes the kind's severity, summary and remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Problem {
     /// The state.
     pub kind: ProblemKind,

@@ -16,7 +16,6 @@ pub const SERVED_BY_LEASE: &str = "lease";
 
 /// A node's status. In JSON, the fields of [`NodeStatus`] are at the top level.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeReport {
     /// The fields that every version reports.
     #[serde(flatten)]
@@ -134,7 +133,6 @@ impl Deref for NodeReport {
 
 /// An RO's read lease.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReadLeaseStatus {
     /// Whether the RO holds a lease, or why not.
     pub state: ReadLeaseState,
@@ -182,7 +180,6 @@ impl ReadLeaseState {
 
 /// The read leases that an RW grants.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReadLeaseGrants {
     /// The setting `read_lease_duration`.
     pub duration_ms: u64,
@@ -196,7 +193,6 @@ pub struct ReadLeaseGrants {
 
 /// An RO that commits wait for. An RO that has just reconnected can appear once per link.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeaseHolder {
     /// The RO's name.
     pub name: String,

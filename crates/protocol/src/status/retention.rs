@@ -11,7 +11,6 @@ const CLOCK_LAG_MAX_MS: u64 = 24 * HOUR_MS;
 /// The state of retention on the RW. The counts start at 0 in each epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RetentionStatus {
     /// The number of policies that it has loaded.
     pub policies: u64,

@@ -4,11 +4,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::commit::{Commit, Condition, Operation};
 use crate::feed::{FeedStart, codec as feed};
+use crate::forwarding::Hop;
 use crate::frame::put_frame_start;
-use crate::internal::{Hop, WriteAttempt};
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
 use crate::request::kind::WITH_META;
 use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
+use crate::request_id::WriteAttempt;
 use crate::response::count;
 use crate::retention::RetentionPolicy;
 use crate::shard_write::ShardWrite;
@@ -17,7 +18,6 @@ use crate::{CommitMode, Consistency, Lsn, Malformed, ShardName};
 
 /// A request with its id and deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct RequestFrame {
     /// Chosen by the client and echoed in the response; unique among a connection's requests in flight.
     pub id: u64,
@@ -29,7 +29,6 @@ pub struct RequestFrame {
 
 /// Any request. Each can also get a version 1 error as its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Request {
     /// A request of version 1, with the same encoding.
     V1(v1::Request),
@@ -506,8 +505,8 @@ fn operation(f: &mut Fields) -> Result<Operation, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::forwarding::Author;
     use crate::frame;
-    use crate::internal::Author;
     use crate::request_id::RequestId;
 
     #[test]

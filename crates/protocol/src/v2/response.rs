@@ -13,7 +13,6 @@ use crate::{Error, Lsn, Malformed, PackedMeta, ShardInfo};
 
 /// Any response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Response {
     /// A response of version 1, with the same encoding. This includes all errors.
     V1(v1::Response),

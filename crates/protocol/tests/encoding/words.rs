@@ -66,6 +66,7 @@ fn history() -> History {
         previous_chain: 0,
         lease_ms: 500,
         node: uuid::Uuid::nil(),
+        id: None,
     };
     History(vec![start(1, 0, 0), start(2, 100 << 3, 100 << 3), start(5, 300 << 3, 200 << 3)])
 }

@@ -34,7 +34,6 @@ struct FetchId(u64);
 
 /// Why a read stops waiting without a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub enum Interrupted {
     Deadline,

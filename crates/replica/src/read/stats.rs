@@ -17,7 +17,6 @@ pub(crate) const FETCHES: usize = EXECUTED + 1;
 
 /// How a replica's reads were served, and how long their stages took.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ReadStats {
     pub(crate) counts: Counts<{ FETCHES + 1 }>,
     /// Fetching a timestamp from the RW, for all reads that share it.

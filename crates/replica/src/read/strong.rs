@@ -36,7 +36,6 @@ pub(crate) enum Source {
 
 /// When a strong read arrived (R1).
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Arrival {
     /// Just now, so no earlier fetch can serve it. This saves reading the clock.
     Now,

@@ -5,8 +5,9 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_attach::internal::{StandbyLink, Unavailable, prove_preferred, transport_of};
-use headwater_attach::{Attached, Peer, PreferredTransport};
+use headwater_attach::{
+    Attached, Peer, PreferredTransport, StandbyLink, Unavailable, prove_preferred, transport_of,
+};
 use headwater_protocol::replication::Transport;
 use headwater_rdma::Region;
 use tracing::debug;

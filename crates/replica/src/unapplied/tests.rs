@@ -4,11 +4,11 @@ use headwater_shard_log::{Step, StepKind};
 
 use super::*;
 
-fn commit(shards: &[u64], end: u64) -> Received<AnyRecord> {
+fn commit(shards: &[u64], end: u64) -> Received {
     let name = |shard: &u64| ShardName::new(&shard.to_string()).unwrap();
     let steps =
         shards.iter().map(|shard| Step::adding(StepKind::Append, name(shard), Seqno::ZERO, Bytes::new()));
-    let record = AnyRecord::Commit(steps.collect());
+    let record = Record::Commit(steps.collect());
     Received {
         record,
         start: Lsn::new(end - 1),

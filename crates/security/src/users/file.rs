@@ -8,7 +8,7 @@ use headwater_settings::file::BOM;
 use toml_edit::{Document, DocumentMut, Item, Value};
 
 use crate::file::read_text;
-use crate::{NODE, SecurityError, User};
+use crate::{NODE, Role, SecurityError, User};
 
 const VALID: &str = "every part is valid TOML";
 
@@ -16,7 +16,6 @@ const VALID: &str = "every part is valid TOML";
 ///
 /// The file is TOML with one table per user, except that a table may be repeated. The last one applies, so appending an entry replaces a user.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct UsersFile {
     /// The text with LF line endings, split before each repeated table so that every part is valid TOML.
     parts: Vec<String>,
@@ -51,7 +50,8 @@ impl UsersFile {
                     format!("the name \"{NODE}\" is reserved for the cluster's own nodes; rename this user");
                 return Err(invalid(entry_offsets(part, NODE).first().copied().unwrap_or(0), &why));
             }
-            if let Some((name, _)) = users.iter().find(|(_, user)| user.is_replica() && !user.shards.is_all())
+            if let Some((name, _)) =
+                users.iter().find(|(_, user)| user.role == Role::Replica && !user.shards.is_all())
             {
                 let why = "the role replica receives all shards; remove `shards`, or use the role reader";
                 return Err(invalid(entry_offsets(part, name).first().copied().unwrap_or(0), why));
@@ -143,7 +143,7 @@ fn without_entry(part: &str, name: &str) -> String {
 fn updated(part: &str, name: &str, user: &User) -> Option<String> {
     let mut document: DocumentMut = part.parse().expect(VALID);
     let table = document.as_table_mut().get_mut(name)?.as_table_like_mut()?;
-    let (role, password) = ([user.role_name().to_owned()], [String::from(user.password.clone())]);
+    let (role, password) = ([user.role().name().to_owned()], [String::from(user.password.clone())]);
     for (key, texts) in [("role", &role[..]), ("shards", user.prefixes()), ("password", &password)] {
         let mut new = if let [text] = texts { Value::from(text) } else { Value::from_iter(texts) };
         match table.get_mut(key).and_then(Item::as_value_mut) {

@@ -23,7 +23,7 @@ fn only_the_right_secret_authenticates() {
     fs::write(&secret, "0123456789abcdef\n").unwrap();
     let users = Users::open(Some(&list), &secret).unwrap();
 
-    let ann = Principal { name: "ann".into(), role: Role::Writer, shards: "a/".into() };
+    let ann = Principal { name: "ann".into(), role: Role::Writer, prefixes: vec!["a/".into()] };
     assert_eq!(log_in(&users, "ann", "sesame").unwrap(), ann);
     assert_eq!(users.check("ann", "sesame").unwrap(), ann);
     assert_eq!(log_in(&users, NODE, "0123456789abcdef").unwrap().role, Role::Admin);

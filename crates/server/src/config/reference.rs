@@ -2,8 +2,7 @@
 
 use std::{env, fs};
 
-use headwater_node::config::Setting;
-use headwater_node::internal::settings::Section;
+use headwater_node::config::{Section, Setting};
 use serde_json::{Value, json};
 
 use super::{Config, declarations};

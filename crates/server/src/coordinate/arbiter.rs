@@ -6,13 +6,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use headwater_client::run_promotion;
-use headwater_coordination::internal::awaits_only_holder;
 use headwater_coordination::{Announcement, Holder, Holding, Leadership, Member, NotAcquired};
 use headwater_failover::election::{Action, Elector, Fault};
-use headwater_failover::internal::{Incumbent, can_promise, permitted_method};
 use headwater_failover::promotion::{Mode, Request};
 use headwater_failover::quorum::Quorum;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{Incumbent, NodeRole, NodeView, can_promise, permitted_method};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::Order;
 
@@ -89,7 +87,7 @@ impl KeyArbiter<'_> {
     /// F25. Whether the promises of `nodes` would fence every node that can serve under `holding`.
     fn is_fenced_by_quorum(&self, holding: &Holding, nodes: &[NodeView]) -> bool {
         self.node.has_election_timeout
-            && awaits_only_holder(holding)
+            && holding.awaits_only_holder()
             && Quorum::of(nodes.iter()).members.epoch == holding.holder().epoch
             && permitted_method(nodes.iter()).is_some()
     }

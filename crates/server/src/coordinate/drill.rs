@@ -3,9 +3,8 @@
 use std::time::Instant;
 
 use headwater_coordination::{Coordinator, Error};
-use headwater_failover::internal::{DrillDetector, EtcdAccess};
+use headwater_failover::{DrillDetector, EtcdAccess};
 use headwater_node::Host;
-use headwater_node::internal::configured_addresses;
 use parking_lot::Mutex;
 use tracing::{error, info};
 
@@ -36,7 +35,7 @@ impl DrillGuard {
             coordinator,
             peers: Peers::of(host),
             address: host.address.clone(),
-            configured: configured_addresses(host).to_vec(),
+            configured: host.configured_addresses.clone(),
             started: Instant::now(),
             detector: Mutex::default(),
             access: Mutex::new((!may_be_in_drill).then_some(EtcdAccess::Granted)),

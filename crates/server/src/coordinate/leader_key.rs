@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_client::PromotionError;
-use headwater_coordination::internal::replace_unfenced;
 use headwater_coordination::{Affiliation, Coordinator, Error, Holder, Holding, Leadership, NotAcquired};
 use headwater_failover::{NodeView, election};
 use headwater_node::Host;
@@ -148,7 +147,7 @@ impl LeaderKey {
     {
         let key = self.clone();
         let preempt = async move {
-            let (lease, fencing) = replace_unfenced(&key.coordinator, &holding, key.holder(epoch)).await?;
+            let (lease, fencing) = key.coordinator.replace_unfenced(&holding, key.holder(epoch)).await?;
             // The key may have changed hands twice, or etcd may have lost its data, since `holding` was read.
             if lease.predecessor() != Some(holding.holder()) {
                 // Once dropped, the lease takes a TTL to expire, which outlasts any that etcd has lost.

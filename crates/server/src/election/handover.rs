@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::election::{Departure, Handover};
-use headwater_failover::internal::{AbandonedPromises, Remedy, positions_of, stall_timeout};
 use headwater_failover::promotion::{Mode, Request};
+use headwater_failover::{AbandonedPromises, Remedy, positions_of, stall_timeout};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::{Order, Pledge};
 use tokio::time::sleep;

@@ -4,9 +4,8 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use headwater_client::{ClientError, ControlPlane};
-use headwater_failover::NodeView;
 use headwater_failover::election::{Fault, Probe, Watchdog};
-use headwater_failover::internal::{Incumbent, finds_holder_serving, with_elections};
+use headwater_failover::{Incumbent, NodeView, finds_holder_serving};
 use headwater_protocol::Epoch;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -41,7 +40,7 @@ impl Monitor {
         Monitor {
             incumbent,
             peers: node.peers.clone(),
-            watchdog: with_elections(watchdog, node.elections),
+            watchdog: watchdog.with_elections(node.elections),
             // The first probe covers the second half of an election timeout.
             probe_timeout: (election_timeout / 2).clamp(PROBE_TIMEOUT_MIN, STATUS_TIMEOUT),
             silent_timeout: (election_timeout / 50).min(SILENT_STATUS_TIMEOUT),

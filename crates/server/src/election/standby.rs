@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use headwater_client::{ControlPlane, PromotionError};
 use headwater_failover::election::{Elector, Fault, Ineligible, RANK_DELAY};
-use headwater_failover::internal::positions_of;
 use headwater_failover::promotion::Refusal;
-use headwater_failover::{NodeRole, NodeView};
+use headwater_failover::{NodeRole, NodeView, positions_of};
 use headwater_protocol::Epoch;
 use headwater_protocol::status::ElectionStatus;
 use tokio::time::{sleep, timeout};

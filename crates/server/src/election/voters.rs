@@ -7,11 +7,10 @@ use std::future::pending;
 use std::time::Duration;
 
 use headwater_client::run_promotion;
-use headwater_failover::NodeView;
 use headwater_failover::election::Elector;
-use headwater_failover::internal::{Comeback, Incumbent, VoterView, permitted_method};
 use headwater_failover::promotion::{Mode, Request};
-use headwater_protocol::internal::ElectionMethod;
+use headwater_failover::{Comeback, Incumbent, NodeView, VoterView, permitted_method};
+use headwater_protocol::election::ElectionMethod;
 use tracing::warn;
 
 use super::{Arbiter, Blocked, Campaign, Electorate, Failover, Next};

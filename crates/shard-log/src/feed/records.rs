@@ -30,7 +30,6 @@ pub trait WalSource: Send + Sync {
 }
 
 /// Takes the records for one window.
-#[non_exhaustive]
 pub struct Records<'a, 'm> {
     log: &'a ShardLog,
     prefixes: &'a [String],

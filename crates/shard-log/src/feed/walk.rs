@@ -11,7 +11,6 @@ use headwater_protocol::{EntryMeta, Lsn, Seqno, ShardName};
 
 use super::schedule::{Due, Schedule};
 use super::{Sorted, Window};
-use crate::log::index::changed_names;
 use crate::{ColdEntries, ColdRead, ColdStore, Expired, LargeEntry, Removal, Shard, ShardLog};
 
 /// The names or entries that are read under one lock.
@@ -109,7 +108,7 @@ impl<'a, 'm> Walk<'a, 'm> {
         let mut after: Option<ShardName> = None;
         loop {
             let last = after.as_ref().map(ShardName::as_str);
-            let (mut names, more) = changed_names(&self.log.snapshot(), prefix, last, from, SLICE as usize);
+            let (mut names, more) = self.log.snapshot().changed_names(prefix, last, from, SLICE as usize);
             names.iter().try_for_each(|name| self.visit(name))?;
             if !more || self.needs_wal {
                 return Ok(());

@@ -29,7 +29,6 @@ pub(super) struct Evicted {
 
 /// How a log's memory is spread over its LSNs.
 #[derive(Default, Debug)]
-#[non_exhaustive]
 pub struct Census {
     /// The memory of the resident entries below the heads.
     pub evictable: u64,

@@ -22,7 +22,6 @@ const TICK_MASK: u64 = 4095;
 
 /// How the memory that the eviction of heads can free is spread over the times of their last use.
 #[derive(Default, Debug)]
-#[non_exhaustive]
 pub struct HeadCensus {
     /// The memory that each sample stands for.
     pub sample_bytes: u64,

@@ -10,7 +10,6 @@ use crate::change_index::Wanted;
 use crate::names::{Names, first_of_page};
 
 /// Some whole blocks of names.
-#[non_exhaustive]
 pub struct Blocks {
     /// The names of their shards and tombstones, in order.
     pub names: Vec<ShardName>,
@@ -39,63 +38,65 @@ impl ShardLog {
             Ordering::Equal => {}
         }
     }
-}
 
-/// The next sorted names that have `prefix`, follow `after`, and may have changed at or after `from`, including those of
-/// tombstones. It ends with the block in which it reaches `count`, and then says that there may be more.
-pub fn changed_names(
-    snapshot: &Snapshot<'_>,
-    prefix: &str,
-    after: Option<&str>,
-    from: Lsn,
-    count: usize,
-) -> (Vec<ShardName>, bool) {
-    let packed = snapshot.states.log.packed.read();
-    let lowest = after.unwrap_or_default().max(prefix);
-    let mut page = Vec::new();
-    for span in snapshot.index.find(prefix, lowest, Wanted::changed_from(from)) {
-        let first = if span.start > lowest { Included(span.start) } else { first_of_page(prefix, after) };
-        let names = snapshot.names.starting_at(&packed, first, true);
-        page.extend(
-            names.take_while(|name| name.as_str().starts_with(prefix) && span.ends_after(name.as_str())),
-        );
-        if page.len() >= count {
-            return (page, true);
+    /// Makes [`ShardLog::take_due`] find each of these names from its time on. The caller chooses the unit of time.
+    pub fn schedule(&self, names: &[(ShardName, u64)]) {
+        for slice in names.chunks(256) {
+            let mut index = self.changing.write();
+            slice.iter().for_each(|(name, due)| index.schedule(name.as_str(), *due));
         }
     }
-    (page, false)
-}
 
-/// The next wanted blocks that can have names with `prefix`, from the one that has `first`, until they have `count` names.
-///
-/// It clears their schedule. The caller must [`schedule`] each of their names again that needs it, whatever its prefix.
-pub fn take_due(log: &ShardLog, prefix: &str, first: &str, wanted: Wanted, count: usize) -> Option<Blocks> {
-    let mut spans: Vec<(String, Option<String>)> = Vec::new();
-    let mut index = log.changing.write();
-    let mut total = 0;
-    for span in index.find(prefix, first, wanted) {
-        spans.push((span.start.into(), span.end.map(String::from)));
-        total += span.names;
-        if total >= count {
-            break;
+    /// The next wanted blocks that can have names with `prefix`, from the one that has `first`, until they have `count` names.
+    ///
+    /// It clears their schedule. The caller must [`schedule`](ShardLog::schedule) each of their names again that needs it, whatever its prefix.
+    pub fn take_due(&self, prefix: &str, first: &str, wanted: Wanted, count: usize) -> Option<Blocks> {
+        let mut spans: Vec<(String, Option<String>)> = Vec::new();
+        let mut index = self.changing.write();
+        let mut total = 0;
+        for span in index.find(prefix, first, wanted) {
+            spans.push((span.start.into(), span.end.map(String::from)));
+            total += span.names;
+            if total >= count {
+                break;
+            }
         }
+        spans.iter().for_each(|(start, _)| index.unschedule(start));
+        drop(index);
+        let names = self.names.read();
+        let packed = self.packed.read();
+        let mut page = Vec::with_capacity(total);
+        for (start, end) in &spans {
+            let is_inside = |name: &ShardName| end.as_deref().is_none_or(|end| name.as_str() < end);
+            page.extend(names.starting_at(&packed, Included(start), true).take_while(is_inside));
+        }
+        Some(Blocks { names: page, end: spans.pop()?.1 })
     }
-    spans.iter().for_each(|(start, _)| index.unschedule(start));
-    drop(index);
-    let names = log.names.read();
-    let packed = log.packed.read();
-    let mut page = Vec::with_capacity(total);
-    for (start, end) in &spans {
-        let is_inside = |name: &ShardName| end.as_deref().is_none_or(|end| name.as_str() < end);
-        page.extend(names.starting_at(&packed, Included(start), true).take_while(is_inside));
-    }
-    Some(Blocks { names: page, end: spans.pop()?.1 })
 }
 
-/// Makes [`take_due`] find each of these names from its time on. The caller chooses the unit of time.
-pub fn schedule(log: &ShardLog, names: &[(ShardName, u64)]) {
-    for slice in names.chunks(256) {
-        let mut index = log.changing.write();
-        slice.iter().for_each(|(name, due)| index.schedule(name.as_str(), *due));
+impl Snapshot<'_> {
+    /// The next sorted names that have `prefix`, follow `after`, and may have changed at or after `from`, including those of
+    /// tombstones. It ends with the block in which it reaches `count`, and then says that there may be more.
+    pub fn changed_names(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        from: Lsn,
+        count: usize,
+    ) -> (Vec<ShardName>, bool) {
+        let packed = self.states.log.packed.read();
+        let lowest = after.unwrap_or_default().max(prefix);
+        let mut page = Vec::new();
+        for span in self.index.find(prefix, lowest, Wanted::changed_from(from)) {
+            let first = if span.start > lowest { Included(span.start) } else { first_of_page(prefix, after) };
+            let names = self.names.starting_at(&packed, first, true);
+            page.extend(
+                names.take_while(|name| name.as_str().starts_with(prefix) && span.ends_after(name.as_str())),
+            );
+            if page.len() >= count {
+                return (page, true);
+            }
+        }
+        (page, false)
     }
 }

@@ -9,7 +9,6 @@ use crate::{Bounds, Scan, Shard, ShardLog};
 
 /// A shard's head, and its metadata if that is requested. For an idle shard, it returns a plan instead.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct HeadQuery<'a> {
     /// The shard.
     pub shard: &'a ShardName,
@@ -56,7 +55,6 @@ impl Query for HeadQuery<'_> {
 
 /// A scan or a tail, under one lock. If it reaches an evicted entry, it returns a plan instead.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct RangeQuery<'a> {
     /// The shard.
     pub shard: &'a ShardName,
@@ -119,7 +117,6 @@ impl Query for RangeQuery<'_> {
 
 /// A scan or a tail that has passed its freshness check, and must still read evicted entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct PlannedScan {
     /// The shard.
     pub shard: ShardName,

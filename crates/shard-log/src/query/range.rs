@@ -8,7 +8,6 @@ use crate::{Bounds, Cold, ColdRead, Shard, entries_memory};
 
 /// Where a read starts. Its first entry is returned whatever its size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Start {
     /// Ascending from this seqno.
     From(Seqno),
@@ -18,7 +17,6 @@ pub enum Start {
 
 /// The extent of a scan or a tail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Range {
     /// Where it starts.
     pub start: Start,
@@ -32,7 +30,6 @@ pub struct Range {
 
 /// What a read has collected of the shard at one instant.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Progress {
     /// The shard's bounds at that instant.
     pub bounds: Bounds,
@@ -51,7 +48,6 @@ pub struct Progress {
 }
 
 /// The result of a scan or a tail.
-#[non_exhaustive]
 pub struct Scanned {
     /// The entries, in ascending order.
     pub entries: Vec<Entry>,

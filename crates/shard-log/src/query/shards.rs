@@ -9,7 +9,6 @@ use crate::{Bounds, ShardLog};
 
 /// The states of some shards at one LSN, and their heads' metadata if that is requested or [needed](HeadsQuery::lacks_data).
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct HeadsQuery<'a> {
     /// The shards.
     pub shards: &'a [ShardName],
@@ -60,7 +59,6 @@ impl Query for HeadsQuery<'_> {
 
 /// A page of the names with some prefixes, and whether more follow.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct NamesQuery<'a, P> {
     /// At least one prefix. They are sorted and disjoint.
     pub prefixes: P,
@@ -97,7 +95,6 @@ impl<P: IntoIterator<Item: AsRef<str>> + Copy> Query for NamesQuery<'_, P> {
 
 /// Like [`NamesQuery`], with the shards' states at one LSN.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct ListQuery<'a, P> {
     /// The page.
     pub names: NamesQuery<'a, P>,

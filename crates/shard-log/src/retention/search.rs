@@ -18,7 +18,6 @@ pub(super) enum Goal {
 }
 
 /// Passes entries in order, without gaps. Wherever it stops, all that it has passed precede its goal (T2).
-#[non_exhaustive]
 pub struct Search {
     /// The shard.
     pub shard: ShardName,

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use headwater_protocol::feed::{ChangeKind, Cursor};
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use headwater_shard_log::feed::{Reader, Sorted};
-use headwater_shard_log::internal::changed_names;
 use headwater_shard_log::{Change, ShardLog, Step, StepKind};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,7 +60,7 @@ impl Log {
         let mut all: Vec<ShardName> = Vec::new();
         loop {
             let (page, more) =
-                changed_names(&self.log.snapshot(), prefix, all.last().map(ShardName::as_str), from, 1);
+                self.log.snapshot().changed_names(prefix, all.last().map(ShardName::as_str), from, 1);
             all.extend(page);
             if !more {
                 return all;

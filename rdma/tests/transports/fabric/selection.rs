@@ -2,8 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use headwater_rdma::verbs::internal::mtu_of;
-use headwater_rdma::verbs::{Address, Device, Gid, GidKind, Inventory, Port, Unavailable};
+use headwater_rdma::verbs::{Address, Device, Gid, GidKind, Inventory, Port, Unavailable, mtu_of};
 
 const V1: &[GidKind] = &[GidKind::RoceV1];
 const V2: &[GidKind] = &[GidKind::RoceV2];

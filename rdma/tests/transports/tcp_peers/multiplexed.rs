@@ -2,8 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use headwater_rdma::internal::multiplexed_link;
-use headwater_rdma::{Post, Source, Transfer};
+use headwater_rdma::{Post, Source, Transfer, multiplexed_link};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;

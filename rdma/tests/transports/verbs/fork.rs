@@ -1,7 +1,7 @@
 //! Forked children. The parent is a process of its own, because no test may have used verbs in it.
 #![allow(unsafe_code)]
 
-use headwater_rdma::verbs::internal::{inventory, why_unusable_here};
+use headwater_rdma::verbs::{inventory, why_unusable_here};
 
 use super::*;
 

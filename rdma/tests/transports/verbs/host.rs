@@ -1,7 +1,7 @@
 //! Hosts whose MTUs differ, whose addresses and ports change, or whose connection packets are lost.
 
 use headwater_rdma::Post;
-use headwater_rdma::verbs::internal::{bind_listener, inventory, mtu_of, resolve_route};
+use headwater_rdma::verbs::{bind_listener, inventory, mtu_of, resolve_route};
 
 use super::failures::interface;
 use super::*;

@@ -5,16 +5,14 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use headwater_attach::internal::attach_to_rw;
-use headwater_attach::{AttachError, Attached, Peer, describe_rw};
+use headwater_attach::{AttachError, Attached, Peer, attach_to_rw, describe_rw};
 use headwater_failover::follower::{LocalLog, Verdict};
 use headwater_node::EXIT_DISK_FAILED;
 use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::{Members, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
-use headwater_replica::internal::Switch;
-use headwater_wal::internal::fit_copy_to_quota;
+use headwater_replica::Switch;
 use headwater_wal::{FileError, LogCopy, OpenError, Words};
 use tracing::{error, info, warn};
 
@@ -207,7 +205,7 @@ impl Driver {
         };
         let identity = identity_of(welcome);
         let copy = LogCopy::spawn(durable.dir.clone(), identity, end, on_persisted, on_failed, is_aborted)?;
-        fit_copy_to_quota(&copy, state.memory.plan().quota);
+        copy.fit_to_quota(state.memory.plan().quota);
         Ok(Some(copy))
     }
 }

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use headwater_attach::{Attached, Peer};
 use headwater_protocol::Lsn;
-use headwater_replica::internal::TransportStatus;
-use headwater_replica::{Applier, ApplyError, LinkEnd, LogStream, Upstream};
+use headwater_replica::{Applier, ApplyError, LinkEnd, LogStream, TransportStatus, Upstream};
 use headwater_wal::LogCopy;
 use tracing::info;
 

@@ -7,7 +7,7 @@ use headwater_protocol::{CommitMode, Epoch, History, Seqno, ShardName};
 use headwater_replica::SeedAddresses;
 use headwater_shard_log::{Change, ShardLog};
 use headwater_wal::layers::{LayerName, Progress, Worker};
-use headwater_wal::{AnyRecord, DataDir, Received, Record};
+use headwater_wal::{DataDir, Received, Record};
 use uuid::Uuid;
 
 use super::*;
@@ -16,18 +16,11 @@ use crate::initial_state::InitialState;
 const EPOCH: Epoch = Epoch::new(1);
 
 /// The record that appends `seqno` to the shard `s`.
-fn record(seqno: u64) -> Received<AnyRecord> {
+fn record(seqno: u64) -> Received {
     let (shard, data) = (ShardName::new("s").unwrap(), "entry".into());
     let change = Change::Append { shard, seqno: Seqno::new(seqno).unwrap(), data };
     let (start, end) = (Lsn::new(80 * seqno), Lsn::new(80 * (seqno + 1)));
-    Received {
-        record: AnyRecord::V1(Record::Change(change)),
-        start,
-        end,
-        epoch: EPOCH,
-        chain: seqno,
-        time_ms: 0,
-    }
+    Received { record: Record::Change(change), start, end, epoch: EPOCH, chain: seqno, time_ms: 0 }
 }
 
 fn log(records: u64) -> Held {
@@ -36,8 +29,15 @@ fn log(records: u64) -> Held {
 
 fn welcome() -> Welcome {
     let (node, zero) = (Uuid::nil(), Lsn::ZERO);
-    let start =
-        EpochStart { epoch: EPOCH, start: zero, previous_end: zero, previous_chain: 0, lease_ms: 500, node };
+    let start = EpochStart {
+        epoch: EPOCH,
+        start: zero,
+        previous_end: zero,
+        previous_chain: 0,
+        lease_ms: 500,
+        node,
+        id: None,
+    };
     Welcome {
         node,
         name: "rw".into(),

@@ -2,12 +2,11 @@
 //!
 //! Invariant: a member counts toward no commit while a stored absence may name it.
 
-use headwater_failover::internal::next_absentees;
 use headwater_failover::membership::counted;
+use headwater_failover::next_absentees;
 use headwater_protocol::Lsn;
-use headwater_protocol::internal::Absence;
+use headwater_protocol::status::Absence;
 use headwater_wal::FileError;
-use headwater_wal::internal::{can_store_absence, set_absence};
 use tracing::info;
 use uuid::Uuid;
 
@@ -31,7 +30,7 @@ impl Members {
         let recorded = self.inner.lock().absent.clone();
         let confirming = self.replicas.attached() as usize;
         let next = next_absentees(&recorded, &self.detached(), long_detached, confirming, self.needed);
-        if (next == recorded && !self.inner.lock().is_absence_unsaved) || !can_store_absence(&self.dir) {
+        if (next == recorded && !self.inner.lock().is_absence_unsaved) || !self.dir.can_store_absence() {
             return Ok(false);
         }
         // A failed write leaves either absence on the disk, so both sets stay excluded until one succeeds.
@@ -39,7 +38,7 @@ impl Members {
         self.exclude(recorded.iter().chain(added).copied().collect());
         // Read after the exclusion: no member in `next` can confirm a later record.
         let absence = Absence::new(self.list().epoch, appended(), next);
-        let saved = set_absence(&self.dir, Some(&absence).filter(|absence| !absence.nodes.is_empty()));
+        let saved = self.dir.set_absence(Some(&absence).filter(|absence| !absence.nodes.is_empty()));
         self.inner.lock().is_absence_unsaved = saved.is_err();
         saved?;
         info!(absent = absence.nodes.len(), since = %absence.lsn, "absent members recorded");

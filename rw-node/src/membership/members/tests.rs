@@ -168,7 +168,7 @@ fn open_members(
     let epoch = history.epoch().next();
     let (start, node) = (Lsn::new(epoch.get()), dirs[rw].node());
     let (previous_end, previous_chain, lease_ms) = (start, 0, 0);
-    history.0.push(EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node });
+    history.0.push(EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node, id: None });
     let Hello { name, address, .. } = hello(dirs, rw);
     let own = Member { node, name, address, counts: false };
     let gate = FormatGate::new(dirs[rw].clone(), NEWEST);

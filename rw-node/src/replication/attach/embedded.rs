@@ -9,7 +9,7 @@ use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
 use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, RECEIPTS, WithFormats};
-use headwater_protocol::internal::WithStandby;
+use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{Attach, Hello, Refusal, STEP_MAX, ToRw, Transport, send};
 use headwater_protocol::{LastRecord, receipt};
 use headwater_security::Wire;
@@ -103,7 +103,7 @@ impl Attacher {
     /// epoch with an id, or a receipt with too many steps. It can read all others, so it keeps working if it copies the
     /// state after each such record.
     fn precedes_unreadable(&self, applied: &LastRecord, format: u32) -> bool {
-        let has_id = self.welcome.epoch().is_some_and(|epoch| epoch.id().is_some());
+        let has_id = self.welcome.epoch().is_some_and(|epoch| epoch.id.is_some());
         let last =
             if has_id { Some(self.wal.recovered()) } else { self.committer.log.features().format_4_since };
         format < EPOCH_IDS && Some(applied.lsn) < last.max(Some(self.committer.writer.last_oversized()))

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use dashmap::DashMap;
 use headwater_protocol::regions::{PROBE_WORDS, region};
 use headwater_protocol::replication::{STEP_MAX, ToRo, Transport, send};
-use headwater_rdma::internal::{PROOF_WORDS, multiplexed_link};
-use headwater_rdma::{Access, Export, Link, Region, shm, verbs};
+use headwater_rdma::{Access, Export, Link, PROOF_WORDS, Region, multiplexed_link, shm, verbs};
 use headwater_security::Wire;
 use uuid::Uuid;
 

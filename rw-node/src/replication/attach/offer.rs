@@ -1,9 +1,8 @@
 //! The RDMA addresses that a handshake offers.
 
-use headwater_protocol::internal::{Fabric, WithStandby};
+use headwater_protocol::replication::standby::{Fabric, WithStandby};
 use headwater_protocol::replication::{ToRo, Welcome};
-use headwater_rdma::verbs::Unavailable;
-use headwater_rdma::verbs::internal::{inventory, mtu_of};
+use headwater_rdma::verbs::{Unavailable, inventory, mtu_of};
 
 use super::Attacher;
 

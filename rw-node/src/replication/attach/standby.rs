@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use headwater_protocol::internal::{PROOF_REGION, STANDBY_MAX};
 use headwater_protocol::regions::{progress, region};
+use headwater_protocol::replication::standby::{PROOF_REGION, STANDBY_MAX};
 use headwater_protocol::replication::{Hello, STEP_MAX, Transport};
-use headwater_rdma::internal::{proof_export, prove};
-use headwater_rdma::{Access, Export, Link, Region};
+use headwater_rdma::{Access, Export, Link, Region, proof_export, prove};
 use parking_lot::Mutex;
 use uuid::Uuid;
 

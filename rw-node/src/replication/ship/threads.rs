@@ -10,7 +10,6 @@ use std::task::Wake;
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
-use headwater_rdma::internal::wake_on_ring;
 use headwater_rdma::{Poller, Transport};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -104,7 +103,7 @@ impl Shippers {
         }
         let lane = task.lane();
         let route = Arc::new(Route { lanes: self.lanes.threads(), lane: AtomicUsize::new(lane as usize) });
-        wake_on_ring(&replica.progress, route.clone().into());
+        replica.progress.wake_on_ring(route.clone().into());
         self.lanes.assign(Entry { task, route, seen: 0, due: Instant::now() }, lane);
         Ok(())
     }

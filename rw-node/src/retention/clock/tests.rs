@@ -156,6 +156,7 @@ fn next_epoch(history: &History, end: u64) -> History {
         previous_chain: 0,
         lease_ms: 0,
         node: Uuid::nil(),
+        id: None,
     };
     History([&history.0[..], &[epoch]].concat())
 }

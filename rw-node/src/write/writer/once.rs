@@ -4,8 +4,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use headwater_node::Reply;
 use headwater_protocol::commit::{Effect, Outcome};
-use headwater_protocol::internal::id_used_by;
-use headwater_protocol::receipt::{FORMAT_3_STEPS_MAX, Fingerprint, IdKind, Key, Receipt, WriteResult};
+use headwater_protocol::receipt::{
+    FORMAT_3_STEPS_MAX, Fingerprint, IdKind, Key, Receipt, WriteResult, id_used_by,
+};
 use headwater_protocol::{Error, Lsn, Seqno};
 use headwater_shard_log::Step;
 use headwater_wal::Prepared;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Effect, Operation};
-use headwater_protocol::internal::operation_failed;
+use headwater_protocol::receipt::operation_failed;
 use headwater_protocol::{Error, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 

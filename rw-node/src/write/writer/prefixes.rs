@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use headwater_protocol::commit::Condition;
 use headwater_protocol::{Lsn, ShardName};
-use headwater_shard_log::internal::changed_names;
 use headwater_shard_log::{LogView, ShardLog, Snapshot, Whole};
 
 use super::State;
@@ -42,7 +41,7 @@ impl Search {
             return true;
         }
         let after = self.after.as_ref().map(ShardName::as_str);
-        let (mut names, more) = changed_names(snapshot, prefix, after, since.advance(1), 1);
+        let (mut names, more) = snapshot.changed_names(prefix, after, since.advance(1), 1);
         let mut lsns = names.iter().filter_map(|name| Some(snapshot.info(name, |_| false)?.lsn));
         self.found = lsns.find(|lsn| *lsn > since);
         self.after = names.pop();

@@ -85,7 +85,6 @@ impl Writer {
                 }
                 (Action::Truncate(cut), _) => Operation::Truncate { shard, cut },
                 (Action::Delete, _) => Operation::Delete { shard },
-                _ => return invalid("this node does not support the action"),
             })
         })
     }

@@ -7,8 +7,8 @@ use headwater_client::{Consistency, RetentionPolicy};
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{Error, ShardInfo, frame};
-use headwater_tests::internal::flags::FREQUENT_RETENTION;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::flags::FREQUENT_RETENTION;
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_wal::{check_log, checkpoint};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -33,8 +33,8 @@ fn a_stored_epoch_with_an_id_has_only_the_lease_in_lease_ms() {
     let promoted = Vec::from_iter(histories.iter().filter_map(|history| history.0.get(1)));
     assert!(!promoted.is_empty());
     for epoch in promoted {
-        assert_eq!(epoch.id().map(u32::from), Some(STORED_ID));
-        assert_eq!(Duration::from_millis(epoch.lease_ms), epoch.lease());
+        assert_eq!(epoch.id.map(u32::from), Some(STORED_ID));
+        assert_eq!(Duration::from_millis(epoch.lease_ms.into()), epoch.lease());
     }
 }
 

@@ -10,7 +10,7 @@ use headwater_protocol::frame::{self, Frame, Outgoing};
 use headwater_protocol::response::Reflects;
 use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served, ShardInfo};
-use headwater_tests::internal::{seqno, shard};
+use headwater_tests::kit::{seqno, shard};
 
 use crate::client_protocol::{bytes, replay};
 use crate::support::fixture_value;

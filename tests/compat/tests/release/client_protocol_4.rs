@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use headwater_client::{FeedStart, RetentionPolicy};
 use headwater_protocol::commit::Outcome;
-use headwater_protocol::internal::{Author, Hop, WriteAttempt};
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::forwarding::{Author, Hop};
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_protocol::v2::{Request, Response};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
-use headwater_tests::internal::{seqno, shard};
+use headwater_tests::kit::{seqno, shard};
 
 use crate::client_protocol_2::{assert_request, assert_response};
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use headwater_harness::cluster::{Cluster, Node, in_new_network, program};
 use headwater_harness::history::{Call, Case};
 use headwater_protocol::ShardName;
-use headwater_tests::internal::Process;
+use headwater_tests::kit::Process;
 use rustix::process::Signal;
 
 use crate::pins::{self, Facts, fields};

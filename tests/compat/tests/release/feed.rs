@@ -8,8 +8,8 @@ use std::path::Path;
 
 use headwater_client::{Consistency, Options, RetentionPolicy};
 use headwater_harness::cluster::{Node, PATIENCE, connect};
-use headwater_tests::internal::Relay;
-use headwater_tests::internal::flags::FORMAT_2;
+use headwater_tests::kit::Relay;
+use headwater_tests::kit::flags::FORMAT_2;
 use serde_json::{Value, json};
 
 use crate::stored_data::node;

@@ -11,8 +11,8 @@ use headwater_protocol::order::AdminCommand;
 use headwater_protocol::replication::{Hello, ToRw};
 use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
-use headwater_tests::internal::flags::FORMAT_2;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::flags::FORMAT_2;
+use headwater_tests::kit::{NodeExt, shard};
 use serde_json::{Value, json};
 use uuid::Uuid;
 

@@ -1,8 +1,8 @@
 //! The JSON messages: the replication handshake, control commands and node status.
 
 use headwater_protocol::formats::WithFormats;
-use headwater_protocol::internal::WithStandby;
 use headwater_protocol::order::{AdminCommand, Obeyed, Order};
+use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{ToRo, ToRw};
 use headwater_protocol::status::{NodeReport, NodeStatus};
 use serde::Serialize;

@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::internal::flags::{HTTP, PG_LISTEN};
-use headwater_tests::internal::{ClusterExt, NodeExt, Process};
+use headwater_tests::kit::flags::{HTTP, PG_LISTEN};
+use headwater_tests::kit::{ClusterExt, NodeExt, Process};
 use serde_json::Value;
 
 use crate::pins::{self, Facts, fields};

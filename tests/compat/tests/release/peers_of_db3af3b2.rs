@@ -8,7 +8,7 @@ use headwater_harness::cluster::{Cluster, Node, eventually};
 use headwater_protocol::frame::Outgoing;
 use headwater_protocol::v2::Response;
 use headwater_protocol::{Error, Lsn};
-use headwater_tests::internal::{seqno, shard};
+use headwater_tests::kit::{seqno, shard};
 use serde_json::{Value, json};
 
 use crate::replication::{LOG, Peer, SCRIPTED_LINK, attach};

@@ -12,8 +12,8 @@ use std::time::Instant;
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::status::{ReadLeaseState, SERVED_BY_LEASE};
 use headwater_protocol::{Consistency, Served, ShardName};
-use headwater_tests::internal::flags::FORMAT_2;
-use headwater_tests::internal::{NodeExt, Process};
+use headwater_tests::kit::flags::FORMAT_2;
+use headwater_tests::kit::{NodeExt, Process};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -11,7 +11,7 @@ use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::Served;
 use headwater_protocol::response::Reflects;
 use headwater_protocol::v2::{Request, Response};
-use headwater_tests::internal::{NodeExt, seqno, shard};
+use headwater_tests::kit::{NodeExt, seqno, shard};
 
 use crate::client_protocol_2::{assert_request, assert_response};
 use crate::stored_data::node;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use headwater_client::{Connection, Identity};
 use headwater_harness::cluster::{Node, PATIENCE, eventually, free_port};
-use headwater_tests::internal::Process;
+use headwater_tests::kit::Process;
 use rustix::process::Signal;
 use tempfile::TempDir;
 

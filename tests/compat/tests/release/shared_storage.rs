@@ -6,7 +6,7 @@ use std::fs;
 
 use headwater_client::Consistency::Strong;
 use headwater_harness::cluster::PATIENCE;
-use headwater_tests::internal::{seqno, shard};
+use headwater_tests::kit::{seqno, shard};
 
 use crate::stored_data::node;
 use crate::support::unpack;

@@ -12,8 +12,8 @@ use std::path::Path;
 
 use headwater_harness::cluster::{Node, eventually};
 use headwater_protocol::status::Role;
-use headwater_tests::internal::NodeExt;
-use headwater_tests::internal::flags::PG_LISTEN;
+use headwater_tests::kit::NodeExt;
+use headwater_tests::kit::flags::PG_LISTEN;
 
 use self::steps::{
     assert_archive_continues, assert_contents, assert_producer_continues, assert_tombstones, expected,

@@ -16,7 +16,7 @@ use headwater_client::Promotion;
 use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_harness::promotion::promote;
 use headwater_protocol::status::Role;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

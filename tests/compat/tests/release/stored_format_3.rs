@@ -5,7 +5,7 @@
 //! entries in history files.
 
 use headwater_harness::cluster::{PATIENCE, eventually};
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use serde_json::Value;
 
 use crate::stored_data::{assert_shards, file_names, node, remove_files};

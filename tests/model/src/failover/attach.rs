@@ -31,6 +31,7 @@ fn history(starts: &Starts) -> History {
         previous_chain: (*index).into(),
         lease_ms: 0,
         node: uuid(record.rw),
+        id: None,
     });
     History(epochs.collect())
 }
@@ -129,7 +130,6 @@ impl Failover {
                 state.record(Event::LogKept);
             }
             Divergence::Undecided => {}
-            other => panic!("the model does not execute {other:?}"),
         }
         Some(())
     }

@@ -10,7 +10,6 @@ use super::Event;
 
 /// A scenario.
 #[derive(Clone, Debug, Default, Args)]
-#[non_exhaustive]
 pub struct Failover {
     /// The number of members. Node 0 is the first RW.
     #[arg(long, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(2..=5))]
@@ -80,7 +79,6 @@ impl Failover {
 
 /// What happens to a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, ValueEnum)]
-#[non_exhaustive]
 pub enum Accident {
     /// It reverts to an older snapshot.
     Rollback,
@@ -128,7 +126,6 @@ impl FromStr for Command {
 
 /// A broken rule. The model breaks a failover rule by passing false inputs or ignoring a decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-#[non_exhaustive]
 pub enum Mutant {
     /// W4: a record commits before it is flushed.
     ShownUnflushed,

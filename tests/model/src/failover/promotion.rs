@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::PromotionAttempt;
 use headwater_failover::promise::Promises;
 use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request, Survey, awaits_successor};
 use headwater_protocol::order::Pledge;
@@ -18,7 +18,6 @@ use super::{Accident, Action, Command, Event, Failover, Mutant, Set, State};
 
 /// What the network does to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Delivery {
     /// The request and its response arrive.
     Delivered,

@@ -110,7 +110,6 @@ macro_rules! events {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A path through the protocol.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, ValueEnum)]
-        #[non_exhaustive]
         pub enum Event {
             $($(#[$doc])* $name,)*
         }

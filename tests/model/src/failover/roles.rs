@@ -138,7 +138,6 @@ impl Failover {
             Bootstrap::Create => state.oracle.bootstrapped_twice = true,
             Bootstrap::Join(_) => state.record(Event::StartedEmpty),
             Bootstrap::WaitFor(_) => return None,
-            other => panic!("the model does not execute {other:?}"),
         }
         Some(())
     }
@@ -171,7 +170,6 @@ impl Failover {
                 }
                 state.record(Event::Redirected);
             }
-            other => panic!("the model does not execute {other:?}"),
         }
         Some(())
     }

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use headwater_failover::internal::PromotionAttempt;
+use headwater_failover::PromotionAttempt;
 use headwater_failover::promotion::{Mode, Promise};
 use headwater_protocol::order::Pledge;
 

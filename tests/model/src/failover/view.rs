@@ -3,7 +3,7 @@
 use std::hash::Hash;
 
 use headwater_failover::{NodeRole, NodeView};
-use headwater_protocol::internal::{ElectionMethod, ElectionPermit};
+use headwater_protocol::election::{ElectionMethod, ElectionPermit};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use uuid::Uuid;

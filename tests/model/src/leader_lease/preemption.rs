@@ -22,7 +22,6 @@ use super::{Action as Step, LeaderLease, NODES, NOW, RW, Role, ticks};
 
 /// The configuration to check.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
 pub struct Preemption {
     /// The cluster. It needs `--evictions`.
     #[command(flatten)]
@@ -37,7 +36,6 @@ pub struct Preemption {
 
 /// A broken rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-#[non_exhaustive]
 pub enum Mutant {
     /// The RW responds without its quorum lease while it has the key.
     KeySuffices,
@@ -77,7 +75,6 @@ pub struct State {
 
 /// One step. A number is the node that takes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Action {
     /// A step of [`LeaderLease`].
     Base(Step),

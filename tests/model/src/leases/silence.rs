@@ -10,7 +10,6 @@ use super::{Action, Leases, State};
 
 /// The configuration to check.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
 pub struct Silence {
     /// The cluster. Its commits must wait for an RO.
     #[command(flatten)]

@@ -4,7 +4,6 @@ use clap::ValueEnum;
 
 /// A broken rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-#[non_exhaustive]
 pub enum Mutant {
     /// L1: a record becomes visible on the RW at once; only its publication and acknowledgement wait for holders.
     OnlyResponseGated,

@@ -8,7 +8,6 @@ use super::{Action, ReadLeases, State};
 
 /// A bounded progress property.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-#[non_exhaustive]
 pub enum Progress {
     /// L5, L6, L12: a record commits within D/4 + 1.25 D of its flush, whatever the holder does. The RW's own steps take no time.
     Writes,

@@ -7,7 +7,6 @@ pub(super) const REQUESTS_MAX: usize = 4;
 
 /// The whole system at one moment.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-#[non_exhaustive]
 pub struct State {
     pub(super) rw: Rw,
     pub(super) ro: Ro,
@@ -129,7 +128,6 @@ pub(super) fn require(precondition: bool) -> Option<()> {
 
 /// One step. A `usize` is the index of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Action {
     /// Both clocks advance.
     Tick,

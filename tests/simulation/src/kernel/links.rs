@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_harness::internal::Link;
+use headwater_harness::Link;
 
 /// The broken links.
 #[derive(Clone, Default)]

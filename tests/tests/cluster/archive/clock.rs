@@ -2,7 +2,7 @@
 
 use headwater_protocol::status::ProblemKind;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{NodeExt, archived_objects, cli, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, start_lsn};
 
 use super::support::*;
 use super::*;

@@ -1,6 +1,6 @@
 //! A restore keeps the commit mode (F21).
 
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, delete_files};
 use headwater_wal::DataDir;
 use serde_json::json;
 

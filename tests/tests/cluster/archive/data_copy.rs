@@ -4,7 +4,7 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
-use headwater_tests::internal::{NodeExt, delete_files, flip_bit};
+use headwater_tests::kit::{NodeExt, delete_files, flip_bit};
 use headwater_wal::{DataDir, checkpoint, layers};
 use tempfile::TempDir;
 

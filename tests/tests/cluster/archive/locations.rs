@@ -1,6 +1,6 @@
 //! Where an archive can be.
 
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, shard};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, delete_files, shard};
 
 use super::support::*;
 use super::*;

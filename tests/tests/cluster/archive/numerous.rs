@@ -1,6 +1,6 @@
 //! An archive with the many small objects of a quiet cluster.
 
-use headwater_tests::internal::{NodeExt, archived_objects, shard, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, shard, start_lsn};
 
 use super::support::*;
 use super::*;

@@ -1,6 +1,6 @@
 //! Log that is not archived yet when the RW changes or restarts.
 
-use headwater_tests::internal::{NodeExt, archived_objects, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, start_lsn};
 
 use super::support::*;
 use super::*;

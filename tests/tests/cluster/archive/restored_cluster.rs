@@ -1,6 +1,6 @@
 //! Empty ROs join a restored RW, although it can commit nothing without them.
 
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::kit::{ClusterExt, NodeExt};
 
 use super::support::*;
 use super::*;

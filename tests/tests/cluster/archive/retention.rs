@@ -1,7 +1,7 @@
 //! Deleting old objects, by `archive prune` or by a lifecycle rule.
 
 use headwater_protocol::status::ArchiveStatus;
-use headwater_tests::internal::{NodeExt, archived_objects, delete_files, flip_bit, shard, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, delete_files, flip_bit, shard, start_lsn};
 
 use super::support::*;
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_tests::internal::{NodeExt, S3Proxy, cli};
+use headwater_tests::kit::{NodeExt, S3Proxy, cli};
 use headwater_tests::s3::S3;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

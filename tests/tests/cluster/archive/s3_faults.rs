@@ -1,7 +1,7 @@
 //! Buckets that are slow, locked or partly unreadable.
 
 use headwater_protocol::status::NodeReport;
-use headwater_tests::internal::{NodeExt, S3Fault, S3Proxy, cli};
+use headwater_tests::kit::{NodeExt, S3Fault, S3Proxy, cli};
 use headwater_tests::s3::S3;
 use tempfile::TempDir;
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 
 use super::support::*;
 use super::*;

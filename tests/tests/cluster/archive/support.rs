@@ -1,6 +1,6 @@
 //! Commands and file operations that the archive tests share.
 
-use headwater_tests::internal::{NodeExt, archived_objects, cli, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, start_lsn};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! `archive verify` finds corruption and gaps, and `restore` agrees with it.
 
-use headwater_tests::internal::{NodeExt, archived_objects, cli, delete_files, flip_bit, start_lsn};
+use headwater_tests::kit::{NodeExt, archived_objects, cli, delete_files, flip_bit, start_lsn};
 
 use super::support::*;
 use super::*;

@@ -7,7 +7,7 @@ use headwater_protocol::status::Role;
 use headwater_protocol::{CommitMode, Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, free_port};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, cli, shard, until_new_rw};
+use headwater_tests::kit::{NodeExt, cli, shard, until_new_rw};
 
 use super::SHORT_TTL;
 use crate::fixtures::failover::append;

@@ -10,7 +10,7 @@ use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect, eventually};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, shard, until_new_rw};
+use headwater_tests::kit::{ClusterExt, NodeExt, mount_small_disk, shard, until_new_rw};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 use tempfile::TempDir;
 

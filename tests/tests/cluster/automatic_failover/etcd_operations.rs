@@ -6,7 +6,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::until_new_rw;
+use headwater_tests::kit::until_new_rw;
 
 use super::{SHORT_TTL, cluster};
 use crate::fixtures::failover::append;

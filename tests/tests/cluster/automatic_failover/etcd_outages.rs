@@ -6,7 +6,7 @@ use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, ShardName};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{ClusterExt, until_new_rw};
+use headwater_tests::kit::{ClusterExt, until_new_rw};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::SHORT_TTL;

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use headwater_protocol::Lsn;
 use headwater_protocol::status::ArchiveStatus;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, NodeExt, S3Fault, S3Proxy, archived_objects, cli, delete_files, flip_bit, seqno,
     shard as name,
 };

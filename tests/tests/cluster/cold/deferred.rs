@@ -10,7 +10,7 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{Error, v2};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{NodeExt, seqno, shard as name};
+use headwater_tests::kit::{NodeExt, seqno, shard as name};
 use headwater_tests::promotion::hand_over;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -7,7 +7,7 @@ use headwater_protocol::request::Request::Scan;
 use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
 use headwater_tests::cluster::connect;
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, cli_at, committed, interleave, options_at, seqno, shard as name,
 };
 use serde_json::Value;

@@ -6,7 +6,7 @@ use headwater_client::{ClientError, RetentionPolicy, ShardName};
 use headwater_embedded::Replica;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::archive::Backup;
 use super::limits::append;

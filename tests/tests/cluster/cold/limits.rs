@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use headwater_client::{Cas, ClientError};
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::history::{HungFile, TINY, assert_entries, assert_serves, data, fill};

@@ -1,8 +1,8 @@
 //! What operators see of history files, and the runbooks for their problems.
 
 use headwater_protocol::status::ProblemKind::{HistoryCorrupt, HistoryFailing};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{NodeExt, until_cleared, until_shown};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{NodeExt, until_cleared, until_shown};
 
 use super::*;
 use crate::fixtures::history::{TINY, assert_serves, corrupt_first_file, files, fill};

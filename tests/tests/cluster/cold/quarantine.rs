@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use headwater_client::Promotion;
 use headwater_protocol::Lsn;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::replicas::SHORT_LOG;

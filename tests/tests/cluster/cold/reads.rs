@@ -3,8 +3,8 @@
 use headwater_client::ClientError;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::flags::FORMAT_2;
-use headwater_tests::internal::{ClusterExt, NodeExt, seqno, shard as name};
+use headwater_tests::kit::flags::FORMAT_2;
+use headwater_tests::kit::{ClusterExt, NodeExt, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::history::{

@@ -5,7 +5,7 @@ use headwater_protocol::replication::layers::{Request, Response};
 use headwater_protocol::replication::{Refusal, ToRo, receive, send};
 use headwater_security::Identity;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 
 use super::replicas::{SHORT_LOG, new_ro, outrun_log};
 use super::*;

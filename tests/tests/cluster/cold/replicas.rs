@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, NodeExt, committed, mount_small_disk, seqno, shard as name, start_lsn,
 };
 use headwater_tests::promotion::{hand_over, promote};

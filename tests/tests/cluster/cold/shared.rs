@@ -8,8 +8,8 @@ mod only_copy;
 use headwater_client::Consistency::Eventual;
 use headwater_protocol::Lsn;
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{ClusterExt, NodeExt, mount_small_disk, seqno, shard as name};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{ClusterExt, NodeExt, mount_small_disk, seqno, shard as name};
 
 use super::archive::{Backup, archived, name_of, size};
 use super::*;

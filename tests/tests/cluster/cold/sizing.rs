@@ -1,7 +1,7 @@
 //! The manual's sizing formula holds, and is not far too high.
 
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::{NodeExt, shard as name};
+use headwater_tests::kit::{NodeExt, shard as name};
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{NodeExt, until_new_rw};
+use headwater_tests::kit::{NodeExt, until_new_rw};
 
 use super::shipped::{KUBERNETES, value};
 use crate::fixtures::failover::append;

@@ -6,7 +6,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 
 use headwater_tests::cluster::{Node, eventually, free_port};
-use headwater_tests::internal::http_get;
+use headwater_tests::kit::http_get;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::NoTls;
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::Command;
 
-use headwater_tests::internal::{cli, shard};
+use headwater_tests::kit::{cli, shard};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -1,6 +1,6 @@
 //! The setting `direct_io`.
 
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use rustix::fs::OFlags;
 
 use super::*;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use headwater_client::{Commit, RetentionPolicy};
 use headwater_protocol::Consistency::Strong;
 use headwater_protocol::Lsn;
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{
     ClusterExt, NodeExt, files_in, mount_small_disk, seqno, shard as name, start_lsn, until_cleared,
     until_shown,
 };

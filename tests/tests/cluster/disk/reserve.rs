@@ -4,8 +4,8 @@ use std::io::Write;
 
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::status::ProblemKind::{DiskLow, ReserveMissing};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{ClusterExt, append_after, shard, until_cleared, until_shown};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{ClusterExt, append_after, shard, until_cleared, until_shown};
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::*;

@@ -3,8 +3,8 @@
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::flags::Flag;
-use headwater_tests::internal::{ClusterExt, NodeExt};
+use headwater_tests::kit::flags::Flag;
+use headwater_tests::kit::{ClusterExt, NodeExt};
 use headwater_tests::load::Load;
 
 use super::{

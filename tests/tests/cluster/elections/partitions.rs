@@ -7,8 +7,8 @@ use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
 use headwater_protocol::{CommitMode, Epoch, Error, ErrorKind};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::flags::Flag;
-use headwater_tests::internal::{ClusterExt, NodeExt, shard, until_new_rw};
+use headwater_tests::kit::flags::Flag;
+use headwater_tests::kit::{ClusterExt, NodeExt, shard, until_new_rw};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 
 use super::{FIRST, FLUSHED, TIMEOUT, finish, start_load, until_served};

@@ -5,7 +5,7 @@ use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::until_new_rw;
+use headwater_tests::kit::until_new_rw;
 use uuid::Uuid;
 
 use super::{FIRST, FLUSHED, TIMEOUT, append, finish, start, start_load, until_all_follow, until_served};

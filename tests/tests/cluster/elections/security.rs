@@ -2,7 +2,7 @@
 
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::ClusterExt;
+use headwater_tests::kit::ClusterExt;
 
 use super::{FLUSHED, TIMEOUT, finish, replace_paused_rw, start_load};
 use crate::fixtures::read_leases::until_lease_read;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_protocol::status::{ProblemKind, Role};
 use headwater_tests::cluster::{Cluster, Node, eventually};
-use headwater_tests::internal::{ClusterExt, NodeExt, until_cleared};
+use headwater_tests::kit::{ClusterExt, NodeExt, until_cleared};
 
 use super::{ENDLESS_TIMEOUT, FIRST, FLUSHED, finish, start, start_load, until_all_follow, until_served};
 use crate::fixtures::failover::append;

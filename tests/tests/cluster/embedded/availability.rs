@@ -1,6 +1,6 @@
 //! `background`, `offline_reads`, and the bounds of shards whose older entries are dropped.
 
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 use super::*;
 use crate::fixtures::embedded::{counts, start};

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use fastrand::Rng;
 use headwater_client::ClientError;
 use headwater_protocol::limits::{HEADS_MAX, SHARD_NAME_BYTES_MAX};
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 
 use super::*;
 use crate::fixtures::embedded::{counts, over, start};

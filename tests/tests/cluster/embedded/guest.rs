@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::{env, fs, io};
 
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 use tokio::task::block_in_place;
 
 use super::*;

@@ -5,8 +5,7 @@ use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
-use headwater_attach::Attached;
-use headwater_attach::internal::attach_to_rw;
+use headwater_attach::{Attached, attach_to_rw};
 use headwater_client::{ClientError, CommitMode};
 use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
@@ -15,8 +14,8 @@ use headwater_protocol::replication::{Attach, ReplicationPosition, ToRo, ToRw, T
 use headwater_protocol::{Error, LastRecord};
 use headwater_rdma::{Access, Export, LinkError, Region, shm};
 use headwater_security::Wire;
-use headwater_tests::internal::flags::LARGE_ENTRIES;
-use headwater_tests::internal::{NodeExt, cli, shard};
+use headwater_tests::kit::flags::LARGE_ENTRIES;
+use headwater_tests::kit::{NodeExt, cli, shard};
 
 use super::*;
 use crate::fixtures::embedded::{assert_local, over, peer, start};

@@ -1,6 +1,6 @@
 //! `memory_bytes_max`, the RW's limits, and the deadline of `open`.
 
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 use super::*;
 use crate::fixtures::embedded::{assert_local, counts, over, peer, start};

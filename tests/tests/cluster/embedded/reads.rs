@@ -1,6 +1,6 @@
 //! Transports, the blocking API, sessions, watches and read leases.
 
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use tokio::task::block_in_place;
 
 use super::*;

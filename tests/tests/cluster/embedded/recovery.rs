@@ -3,8 +3,8 @@
 use futures_util::future::join_all;
 use headwater_client::Promotion;
 use headwater_protocol::status::Role;
-use headwater_tests::internal::flags::LARGE_ENTRIES;
-use headwater_tests::internal::{NodeExt, append_numbered, shard};
+use headwater_tests::kit::flags::LARGE_ENTRIES;
+use headwater_tests::kit::{NodeExt, append_numbered, shard};
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::{Mode, Proxy};
 

@@ -5,7 +5,7 @@ use std::task::{Context, Waker};
 
 use headwater_protocol::Served;
 use headwater_protocol::response::Reflects;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use headwater_attach::internal::attach_to_rw;
+use headwater_attach::attach_to_rw;
 use headwater_client::CommitMode;
 use headwater_protocol::regions::log;
 use headwater_protocol::replication::ReplicationPosition;
-use headwater_tests::internal::threads::Trace;
-use headwater_tests::internal::{NodeExt, shard, threads};
+use headwater_tests::kit::threads::Trace;
+use headwater_tests::kit::{NodeExt, shard, threads};
 
 use super::*;
 use crate::fixtures::embedded::{assert_local, over, peer, start};

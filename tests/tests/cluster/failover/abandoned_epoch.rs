@@ -3,7 +3,7 @@
 use headwater_client::{Options, Promotion};
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, connect};
-use headwater_tests::internal::{ClusterExt, shard};
+use headwater_tests::kit::{ClusterExt, shard};
 use headwater_tests::promotion::promote;
 
 use super::gate::{Admits, Gate};

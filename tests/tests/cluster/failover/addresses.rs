@@ -10,7 +10,7 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_tests::cluster::{eventually, free_port};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{ClusterExt, NodeExt, cli};
+use headwater_tests::kit::{ClusterExt, NodeExt, cli};
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::*;

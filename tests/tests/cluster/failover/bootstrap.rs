@@ -5,7 +5,7 @@ use std::fs;
 use headwater_client::Promotion;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::Node;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::promotion::{hand_over, promote};
 
 use super::{assert_entries, start};

@@ -9,7 +9,7 @@ use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::status::{NodeReport, Role};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{NodeExt, cli, shard};
+use headwater_tests::kit::{NodeExt, cli, shard};
 use headwater_tests::promotion::{assert_not_promoted, hand_over};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 

@@ -7,7 +7,7 @@ use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{CommitMode, Epoch};
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use headwater_tests::promotion::promote;
 
 use super::damage::{Damage, assert_recovers, crash, is_quarantined, three, write};

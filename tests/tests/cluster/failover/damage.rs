@@ -4,11 +4,11 @@ use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use headwater_harness::internal::FileDamage;
+use headwater_harness::FileDamage;
 use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Seqno};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::{NodeExt, shard, until_new_rw};
+use headwater_tests::kit::{NodeExt, shard, until_new_rw};
 
 /// A kind of [`FileDamage`], whose place is chosen later.
 #[derive(Clone, Copy, Debug)]

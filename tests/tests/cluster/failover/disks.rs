@@ -6,7 +6,7 @@ use headwater_client::{Promotion, PromotionError};
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::promotion::{assert_not_promoted, promote};
 
 use super::{append, append_everywhere, assert_entries, start};

@@ -12,7 +12,7 @@ use headwater_protocol::status::{ProblemKind, Role, cluster_problems};
 use headwater_protocol::{Consistency, Epoch};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, shard, until_new_rw};
+use headwater_tests::kit::{NodeExt, shard, until_new_rw};
 use headwater_tests::promotion::{assert_not_promoted, promote};
 use tokio::time::sleep;
 

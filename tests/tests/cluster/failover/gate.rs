@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use headwater_protocol::frame::{OPENING_BYTES, REPLICATION, opening};
 use headwater_protocol::replication::ToRw;
-use headwater_tests::internal::{Relay, read_frame};
+use headwater_tests::kit::{Relay, read_frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional, sink};
 use tokio::net::TcpStream;
 use tokio::sync::watch;

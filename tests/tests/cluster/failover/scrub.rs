@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node, eventually};
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::promotion::hand_over;
 
 use super::damage::{Damage, assert_recovers, is_quarantined, write};

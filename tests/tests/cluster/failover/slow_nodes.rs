@@ -11,7 +11,7 @@ use headwater_protocol::order::{Obeyed, Order, Pledge};
 use headwater_protocol::{Epoch, Error};
 use headwater_tests::cluster::{Cluster, PATIENCE, connect, eventually};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::proxy;
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headwater_client::{CommitMode, Promotion};
-use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::STATE_ONLY;
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use headwater_tests::proxy::Mode;
 
 use super::*;

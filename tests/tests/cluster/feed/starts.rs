@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headwater_client::{Consistency, PrefixCursor, PrefixEvent};
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{ClusterExt, NodeExt, append_to, seqno, shard as name};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{ClusterExt, NodeExt, append_to, seqno, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;

@@ -4,8 +4,8 @@ use std::os::unix::fs::FileExt;
 
 use headwater_client::{CommitMode, Lsn, Promotion};
 use headwater_tests::cluster::eventually;
-use headwater_tests::internal::flags::{API, HTTP, STATE_ONLY};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::{API, HTTP, STATE_ONLY};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::feed::{next, read, take};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 
 const EXIT_DISK_FAILED: i32 = 74;
 

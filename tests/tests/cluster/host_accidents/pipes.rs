@@ -9,8 +9,8 @@ use std::process::{Child, Command};
 
 use headwater_protocol::Consistency;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, program};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{ClusterExt, NodeExt, http_get, shard};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{ClusterExt, NodeExt, http_get, shard};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;

@@ -1,7 +1,7 @@
 //! Which requests and connections the API admits.
 
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{Http, NodeExt, http_get};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{Http, NodeExt, http_get};
 use tokio::io::AsyncReadExt;
 
 use super::*;

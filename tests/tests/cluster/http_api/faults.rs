@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use headwater_client::Promotion;
 use headwater_tests::cluster::Node;
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{ClusterExt, NodeExt, scan_data};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{ClusterExt, NodeExt, scan_data};
 use headwater_tests::promotion::promote;
 
 use super::*;

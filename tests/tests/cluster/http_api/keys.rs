@@ -1,6 +1,6 @@
 //! The header `Idempotency-Key`.
 
-use headwater_tests::internal::{ClusterExt, NodeExt, scan_data};
+use headwater_tests::kit::{ClusterExt, NodeExt, scan_data};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Each operation, at the RW and through an RO. These tests also pin the routes, parameters and fields.
 
 use headwater_tests::cluster::Node;
-use headwater_tests::internal::{Http, NodeExt};
+use headwater_tests::kit::{Http, NodeExt};
 
 use super::*;
 

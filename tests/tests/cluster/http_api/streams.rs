@@ -2,8 +2,8 @@
 
 use headwater_client::Promotion;
 use headwater_tests::cluster::Node;
-use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{ClusterExt, Http, NodeExt};
+use headwater_tests::kit::flags::STATE_ONLY;
+use headwater_tests::kit::{ClusterExt, Http, NodeExt};
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use headwater_tests::cluster::program;
-use headwater_tests::internal::cli;
+use headwater_tests::kit::cli;
 
 use super::read;
 

@@ -2,7 +2,7 @@
 
 use headwater_protocol::Consistency;
 use headwater_protocol::request::Request;
-use headwater_tests::internal::{NodeExt, shard as name, with_stacks};
+use headwater_tests::kit::{NodeExt, shard as name, with_stacks};
 use tokio::net::TcpSocket;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Nodes that evict entries, under real rlimits.
 
 use headwater_protocol::Consistency::Strong;
-use headwater_tests::internal::{NodeExt, seqno, shard as name, with_stacks};
+use headwater_tests::kit::{NodeExt, seqno, shard as name, with_stacks};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The heap of a node without an rlimit, in which each thread has an arena of its own.
 
-use headwater_tests::internal::threads;
+use headwater_tests::kit::threads;
 
 use super::*;
 

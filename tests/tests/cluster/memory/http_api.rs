@@ -1,7 +1,7 @@
 //! HTTP clients that pause cannot exhaust a node's memory (C4).
 
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{NodeExt, with_stacks};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{NodeExt, with_stacks};
 
 use super::*;
 

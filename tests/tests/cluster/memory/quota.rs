@@ -2,7 +2,7 @@
 
 use headwater_protocol::status::ProblemKind::MemoryFull;
 use headwater_protocol::{Consistency, ErrorKind};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     NodeExt, connect_sql, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
 };
 use tokio::task::JoinSet;

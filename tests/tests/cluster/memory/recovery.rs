@@ -1,6 +1,6 @@
 //! Restarts under a memory limit.
 
-use headwater_tests::internal::{NodeExt, with_stacks};
+use headwater_tests::kit::{NodeExt, with_stacks};
 
 use super::*;
 

@@ -6,7 +6,7 @@ use headwater_protocol::Consistency;
 use headwater_protocol::status::ProblemKind::ReplicaTooSmall;
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::assert_rejected_as_behind;
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     NodeExt, cli, http_get, seqno, shard as name, until_cleared, until_shown, with_stacks,
 };
 

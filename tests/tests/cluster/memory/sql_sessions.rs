@@ -2,7 +2,7 @@
 
 use futures_util::SinkExt;
 use futures_util::future::join_all;
-use headwater_tests::internal::{NodeExt, shard as name, with_stacks};
+use headwater_tests::kit::{NodeExt, shard as name, with_stacks};
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;

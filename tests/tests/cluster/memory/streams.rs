@@ -5,7 +5,7 @@ use std::fs;
 use futures_util::future::join_all;
 use headwater_client::{Consistency, FeedStart};
 use headwater_protocol::request::Request;
-use headwater_tests::internal::{Http, NodeExt, seqno, shard as name, with_stacks};
+use headwater_tests::kit::{Http, NodeExt, seqno, shard as name, with_stacks};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::clients::paused;

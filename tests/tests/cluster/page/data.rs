@@ -4,8 +4,8 @@ use headwater_client::Commit;
 use headwater_protocol::Seqno;
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node, free_port};
-use headwater_tests::internal::flags::{HTTP, STATE_ONLY};
-use headwater_tests::internal::{NodeExt, committed, shard};
+use headwater_tests::kit::flags::{HTTP, STATE_ONLY};
+use headwater_tests::kit::{NodeExt, committed, shard};
 use headwater_tests::promotion::hand_over;
 
 use super::{API, assert_fits_a_phone, page, until_headline, with_user};

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, eventually, free_port};
-use headwater_tests::internal::{Http, NodeExt, Process};
+use headwater_tests::kit::{Http, NodeExt, Process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

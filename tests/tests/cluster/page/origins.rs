@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use headwater_tests::browser::Browser;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::{NodeExt, Relay};
+use headwater_tests::kit::{NodeExt, Relay};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

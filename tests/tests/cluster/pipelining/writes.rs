@@ -1,7 +1,7 @@
 //! Writes that arrive together share a wait, and each still gets its own result when the disk fails them.
 
-use headwater_tests::internal::threads::{Trace, named};
-use headwater_tests::internal::{append_numbered, shard};
+use headwater_tests::kit::threads::{Trace, named};
+use headwater_tests::kit::{append_numbered, shard};
 
 use super::*;
 use crate::fixtures::disk::small_disk;

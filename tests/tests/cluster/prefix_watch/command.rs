@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use headwater_tests::internal::{ClusterExt, NodeExt, Process, committed, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, Process, committed, shard as name};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_client::{Client, CommitMode, Promotion};
-use headwater_tests::internal::{ClusterExt, NodeExt, committed, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, committed, shard as name};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::*;

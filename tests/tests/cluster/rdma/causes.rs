@@ -2,7 +2,7 @@
 
 use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node, eventually};
-use headwater_tests::internal::{NodeExt, Process, cli, http_get};
+use headwater_tests::kit::{NodeExt, Process, cli, http_get};
 
 use super::host::Host;
 use super::network::{RO_ADDRESS, RW_ADDRESS};

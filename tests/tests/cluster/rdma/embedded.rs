@@ -4,15 +4,14 @@ use std::time::Duration;
 use std::{fs, process};
 
 use futures_util::FutureExt;
-use headwater_attach::AttachError;
-use headwater_attach::internal::attach_to_rw;
+use headwater_attach::{AttachError, attach_to_rw};
 use headwater_client::Promotion;
 use headwater_embedded::{Choice, Consistency, Replica, ReplicaOptions, blocking};
 use headwater_harness::application::{PROGRAM, until_local};
 use headwater_protocol::Served;
 use headwater_protocol::replication::ReplicationPosition;
 use headwater_tests::cluster::{Cluster, PATIENCE, eventually, rdma_addresses};
-use headwater_tests::internal::{NodeExt, shard, threads};
+use headwater_tests::kit::{NodeExt, shard, threads};
 use headwater_tests::promotion::promote;
 
 use crate::fixtures::embedded::{assert_local, assert_local_from_threads, over, start};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::cli;
+use headwater_tests::kit::cli;
 
 use super::{command, is_by};
 

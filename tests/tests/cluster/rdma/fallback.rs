@@ -8,8 +8,8 @@ use headwater_protocol::Epoch;
 use headwater_protocol::status::NodeReport;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::flags::{Flag, HTTP};
-use headwater_tests::internal::{ClusterExt, Output, until_new_rw};
+use headwater_tests::kit::flags::{Flag, HTTP};
+use headwater_tests::kit::{ClusterExt, Output, until_new_rw};
 use headwater_tests::load::Load;
 
 use super::causes::{ADDRESS, Diagnosis, LOCKED_MEMORY, MTU, UNREACHABLE, until_on_verbs};

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::process::Command;
 
 use headwater_tests::cluster::{Cluster, Node, program};
-use headwater_tests::internal::flags::HTTP;
-use headwater_tests::internal::{Args, NodeExt, Process, cli};
+use headwater_tests::kit::flags::HTTP;
+use headwater_tests::kit::{Args, NodeExt, Process, cli};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/rdma/other-host");
 

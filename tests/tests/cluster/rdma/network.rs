@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use headwater_tests::internal::Output;
+use headwater_tests::kit::Output;
 
 /// The address of `rxe0`, the RW's device.
 pub(super) const RW_ADDRESS: &str = "10.9.0.1";

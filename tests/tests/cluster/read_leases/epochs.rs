@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_client::Promotion;
 use headwater_protocol::Epoch;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::{NodeExt, append_numbered, assert_head};
+use headwater_tests::kit::{NodeExt, append_numbered, assert_head};
 use headwater_tests::load::Load;
 use headwater_tests::promotion::{hand_over, promote};
 use headwater_tests::proxy::Mode;

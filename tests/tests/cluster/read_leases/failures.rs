@@ -7,7 +7,7 @@ use headwater_protocol::Consistency::Strong;
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, assert_rejected_as_behind};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{NodeExt, append_numbered, assert_head, shard};
+use headwater_tests::kit::{NodeExt, append_numbered, assert_head, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::{assert_fetches, cluster_with_holder};

@@ -6,8 +6,8 @@ use headwater_harness::delay::DelayProxy;
 use headwater_protocol::Consistency::{Eventual, Strong};
 use headwater_protocol::{CommitMode, Seqno};
 use headwater_tests::cluster::{Cluster, PATIENCE, lease_reads};
-use headwater_tests::internal::flags::LONG_LEASES;
-use headwater_tests::internal::{append_numbered, assert_head, shard};
+use headwater_tests::kit::flags::LONG_LEASES;
+use headwater_tests::kit::{append_numbered, assert_head, shard};
 use headwater_tests::proxy::Mode;
 
 use super::{assert_fetches, cluster_with_holder};

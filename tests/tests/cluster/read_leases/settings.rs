@@ -2,7 +2,7 @@
 
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::internal::{append_numbered, assert_head};
+use headwater_tests::kit::{append_numbered, assert_head};
 
 use super::assert_fetches;
 use crate::fixtures::read_leases::grants;

@@ -7,7 +7,7 @@ use headwater_protocol::CommitMode;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, NodeExt, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 
 use super::{FIRST, during, fail, next_rw, start};
 use crate::fixtures::failover::append;

@@ -4,7 +4,7 @@ use etcd_client::{ConnectOptions, Permission};
 use headwater_protocol::status::{ElectionFloor, NodeReport, ProblemKind};
 use headwater_tests::cluster::eventually;
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{NodeExt, until_new_rw};
+use headwater_tests::kit::{NodeExt, until_new_rw};
 
 use super::{FIRST, during, fail, next_rw, problem, start};
 use crate::fixtures::failover::append;

@@ -6,7 +6,7 @@ use headwater_protocol::status::{ReadLeaseState, Role};
 use headwater_protocol::{Consistency, ErrorKind};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::etcd::Etcd;
-use headwater_tests::internal::{ClusterExt, NodeExt, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 
 use super::{fail, next_rw, problem, start};
 use crate::fixtures::failover::append;

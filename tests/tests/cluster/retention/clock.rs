@@ -6,8 +6,8 @@ use headwater_client::Promotion;
 use headwater_protocol::clock::ClockRecord;
 use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::flags::FREQUENT_RETENTION;
-use headwater_tests::internal::{ClusterExt, NodeExt, append_to, flip_bit, shard as name};
+use headwater_tests::kit::flags::FREQUENT_RETENTION;
+use headwater_tests::kit::{ClusterExt, NodeExt, append_to, flip_bit, shard as name};
 
 use super::*;
 

@@ -3,8 +3,8 @@
 use headwater_client::Promotion;
 use headwater_protocol::status::ProblemKind::RetentionClock;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::flags::FREQUENT_RETENTION;
-use headwater_tests::internal::{ClusterExt, NodeExt, cli, committed, shard as name};
+use headwater_tests::kit::flags::FREQUENT_RETENTION;
+use headwater_tests::kit::{ClusterExt, NodeExt, cli, committed, shard as name};
 
 use super::*;
 use crate::fixtures::history::{HungFile, SHARDS, TINY, assert_serves, corrupt_first_file, data, fill};

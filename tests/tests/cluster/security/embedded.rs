@@ -1,7 +1,7 @@
 //! The roles that may run an embedded replica.
 
 use headwater_embedded::{Choice, OpenError, Options, Replica};
-use headwater_tests::internal::{NodeExt, cli, shard};
+use headwater_tests::kit::{NodeExt, cli, shard};
 
 use super::*;
 use crate::fixtures::embedded::{assert_local, over, peer};

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use headwater_protocol::status::ProblemKind::CertificateExpiring;
-use headwater_tests::internal::until_cleared;
+use headwater_tests::kit::until_cleared;
 
 use super::*;
 

@@ -4,14 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_client::{Client, Commit, Options, Outcome, Promotion, ReadFrom, RetentionPolicy};
-use headwater_protocol::internal::WriteAttempt;
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::status::{Problem, ProblemKind, Role, cluster_problems};
 use headwater_protocol::v2::{Request, Response};
 use headwater_tests::cluster::connect;
-use headwater_tests::internal::flags::{API, PG_LISTEN};
-use headwater_tests::internal::{ClusterExt, options_at, seqno};
+use headwater_tests::kit::flags::{API, PG_LISTEN};
+use headwater_tests::kit::{ClusterExt, options_at, seqno};
 use headwater_tests::proxy::{Block, Mode, Proxy};
 use tokio::io::copy_bidirectional;
 

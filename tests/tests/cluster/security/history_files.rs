@@ -1,6 +1,6 @@
 //! The users that may copy history files.
 
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 
 use super::*;
 use crate::fixtures::history::{TINY, corrupt_first_file, open_transfer};

@@ -1,7 +1,7 @@
 //! Users, prefixes and TLS in the HTTP API.
 
-use headwater_tests::internal::flags::API;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::flags::API;
+use headwater_tests::kit::{NodeExt, shard};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! A user who is limited to a prefix lists those shards and no others.
 
-use headwater_tests::internal::{append_numbered, cli};
+use headwater_tests::kit::{append_numbered, cli};
 
 use super::*;
 

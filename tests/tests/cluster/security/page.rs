@@ -1,7 +1,7 @@
 //! Runs every command of docs/operations/security.md in order, with free ports in place of the page's.
 
 use headwater_protocol::status::Role;
-use headwater_tests::internal::Process;
+use headwater_tests::kit::Process;
 use headwater_tests::manual::Manual;
 
 use super::*;

@@ -5,7 +5,7 @@ use headwater_client::{Commit, Options, PrefixCursor, PrefixEvent, PrefixWatch, 
 use headwater_embedded::{Choice, OpenError, Replica};
 use headwater_protocol::Consistency::Strong;
 use headwater_tests::cluster::connect;
-use headwater_tests::internal::{NodeExt, append_numbered, cli, committed, shard};
+use headwater_tests::kit::{NodeExt, append_numbered, cli, committed, shard};
 use tokio_postgres::error::SqlState;
 
 use super::*;

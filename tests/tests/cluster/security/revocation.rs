@@ -2,7 +2,7 @@
 
 use headwater_embedded::{Choice, Options, Replica};
 use headwater_tests::cluster::connect;
-use headwater_tests::internal::{NodeExt, shard};
+use headwater_tests::kit::{NodeExt, shard};
 use tokio::time::timeout;
 
 use super::*;

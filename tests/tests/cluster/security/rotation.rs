@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_tests::internal::{NodeExt, append_numbered, cli};
+use headwater_tests::kit::{NodeExt, append_numbered, cli};
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_client::{Client, Options};
 use headwater_harness::delay::DelayProxy;
-use headwater_tests::internal::{cli, shard};
+use headwater_tests::kit::{cli, shard};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! HTTP responses that stay open while the users change.
 
-use headwater_tests::internal::{EventStream, NodeExt};
+use headwater_tests::kit::{EventStream, NodeExt};
 use tokio::time::timeout;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use headwater_protocol::frame::OPENING_BYTES;
 use headwater_security::{Certificate, Guard, Stream};
-use headwater_tests::internal::cli;
+use headwater_tests::kit::cli;
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
-use headwater_tests::internal::cli;
+use headwater_tests::kit::cli;
 
 use super::*;
 

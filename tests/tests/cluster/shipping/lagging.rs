@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_client::Commit;
 use headwater_protocol::Consistency::Strong;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::{ClusterExt, append_numbered, append_to, committed, shard};
+use headwater_tests::kit::{ClusterExt, append_numbered, append_to, committed, shard};
 use headwater_tests::proxy::{Mode, Proxy};
 
 use super::many_replicas::head;

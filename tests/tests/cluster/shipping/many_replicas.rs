@@ -7,7 +7,7 @@ use headwater_embedded::{Choice, Replica};
 use headwater_protocol::Consistency::{AtLeast, Eventual, Strong};
 use headwater_protocol::status::ReadLeaseState;
 use headwater_tests::cluster::Node;
-use headwater_tests::internal::shard;
+use headwater_tests::kit::shard;
 
 use super::*;
 use crate::fixtures::embedded::{assert_local, over};

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 
 use super::{contents, create, headwater, succeed};
 

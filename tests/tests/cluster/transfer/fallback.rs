@@ -8,7 +8,7 @@ use headwater_protocol::Error;
 use headwater_protocol::request::Request as V1;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{Action, Fault, FaultyRelay, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::{Action, Fault, FaultyRelay, NodeExt, committed, seqno, shard as name};
 use serde_json::{Value, json};
 
 use super::contents;

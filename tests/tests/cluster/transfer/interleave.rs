@@ -6,7 +6,7 @@ use headwater_client::{Entry, ShardName};
 use headwater_protocol::request::Request as V1;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{Action, cli_at, files_under, interleave};
+use headwater_tests::kit::{Action, cli_at, files_under, interleave};
 use serde_json::Value;
 use tempfile::TempDir;
 

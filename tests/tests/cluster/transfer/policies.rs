@@ -7,7 +7,7 @@ use headwater_protocol::Error;
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::{Action, NodeExt, committed, shard as name};
+use headwater_tests::kit::{Action, NodeExt, committed, shard as name};
 use serde_json::json;
 
 use super::interleave::{Export, scanned};

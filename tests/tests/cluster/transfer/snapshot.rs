@@ -6,7 +6,7 @@ use headwater_client::{Commit, CommitMode, Consistency, Promotion, SnapshotReade
 use headwater_protocol::Error;
 use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{self, Cluster, PATIENCE};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, committed, interleave, options_at, seqno, shard as name,
 };
 use headwater_tests::proxy::{Mode, Proxy};

@@ -1,7 +1,7 @@
 //! Views on lagging and lost nodes, and after lost writes.
 
 use headwater_client::{CommitMode, Promotion};
-use headwater_tests::internal::{NodeExt, committed, shard as name};
+use headwater_tests::kit::{NodeExt, committed, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;

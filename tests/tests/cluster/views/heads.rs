@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-use headwater_tests::internal::flags::STATE_ONLY;
-use headwater_tests::internal::{NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::flags::STATE_ONLY;
+use headwater_tests::kit::{NodeExt, committed, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::views::{Entries, list};

@@ -1,10 +1,9 @@
 //! Strong reads that use an embedded replica in place of a sync.
 
-use headwater_client::view_internal;
 use headwater_embedded::{Choice, Replica, blocking};
 use headwater_harness::files::snapshot_all;
-use headwater_tests::internal::threads::{Trace, named};
-use headwater_tests::internal::{NodeExt, shard as name};
+use headwater_tests::kit::threads::{Trace, named};
+use headwater_tests::kit::{NodeExt, shard as name};
 
 use super::*;
 use crate::fixtures::embedded::{over, start};
@@ -25,8 +24,7 @@ async fn v4_a_replica_that_lacks_a_write_serves_no_read() {
     let (cluster, writer) = start(&[]).await;
     let replica = Replica::open(cluster.rw.options(), over(Choice::Shm)).await.unwrap();
     let (proxy, reader) = proxied(&cluster.rw).await;
-    let view =
-        view_internal::view(&reader, "v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
+    let view = reader.open_view_with("v/", Entries::default(), replica.local_barrier("v/")).await.unwrap();
     until_local(&view).await;
     let shippers = named(cluster.rw.pid(), &["ship-embedded"]);
     let Some(_stalled) = Trace::attach(&shippers, "inject=all:delay_exit=600s").await else {

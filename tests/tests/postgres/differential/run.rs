@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::internal::NodeExt;
+use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
 use super::reference::{Reference, failure};

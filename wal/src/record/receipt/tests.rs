@@ -31,7 +31,7 @@ fn a_record_with_a_receipt_has_the_same_effect_for_a_reader_of_format_3() {
         assert_eq!(new.receipts().find(receipt.kind, &receipt.key), Some((receipt, end)));
         old.record(end, None).commit(commit::decode(body).unwrap()).unwrap();
         // At another LSN, the same steps can only be a client's commit under an earlier release.
-        assert_eq!(decode(body, end), commit::decode(body).map(AnyRecord::Commit));
+        assert_eq!(decode(body, end), commit::decode(body).map(Record::Commit));
         start = end;
     }
     for log in [&new, &old] {
@@ -45,9 +45,9 @@ fn a_reader_of_format_3_ignores_notices() {
     let (start, shard) = (Lsn::new(8), ShardName::new("é/1").unwrap());
     let steps = Vec::from_iter([0, 1, 4].map(|scope| Step::expiring(shard.clone(), Seqno::MAX, scope)));
     for (record, expected) in [
-        (Prepared::expiry(&steps, start), AnyRecord::Commit(steps.clone())),
-        (Prepared::erasure(start), AnyRecord::Erasure),
-        (Prepared::padding(100, start), AnyRecord::Commit(Vec::new())),
+        (Prepared::expiry(&steps, start), Record::Commit(steps.clone())),
+        (Prepared::erasure(start), Record::Erasure),
+        (Prepared::padding(100, start), Record::Commit(Vec::new())),
     ] {
         let (body, old) = (&bytemuck::cast_slice(record.body())[..record.body_bytes], ShardLog::new());
         assert_eq!(decode(body, start), Some(expected));

@@ -9,8 +9,8 @@ use super::*;
 pub(super) fn file(metadata: &Metadata, created: u64, blocks: &[&[u8]], trailer: [u64; 4]) -> Vec<u8> {
     let mut history = Vec::new();
     for epoch in &metadata.history.0 {
-        let EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node } = *epoch;
-        for word in [epoch.get(), start.get(), previous_end.get(), previous_chain, lease_ms] {
+        let EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node, .. } = *epoch;
+        for word in [epoch.get(), start.get(), previous_end.get(), previous_chain, lease_ms.into()] {
             history.extend(word.to_le_bytes());
         }
         history.extend(node.as_bytes());

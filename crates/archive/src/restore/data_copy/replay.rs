@@ -8,15 +8,14 @@ use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::checkpoint::{self, Metadata};
-use headwater_wal::internal::LogEnd;
-use headwater_wal::{AnyRecordInfo, OpenError};
+use headwater_wal::{LogEnd, OpenError, RecordInfo};
 
 use super::{DataCopy, OFFLOADED, log_of};
 use crate::layers::describe_gap;
 use crate::names::EpochDir;
 use crate::restore::destination::{Destination, Point};
 use crate::restore::layers::Layers;
-use crate::restore::request::{Outcome, Request};
+use crate::restore::request::{RestoreOutcome, RestoreRequest};
 use crate::restore::staging::Staging;
 use crate::{Archive, ArchiveError, coverage};
 
@@ -54,11 +53,11 @@ struct Replayed<'a> {
 
 pub(super) async fn restore(
     copy: &DataCopy,
-    request: Request<'_>,
+    request: RestoreRequest<'_>,
     lsn: Option<Lsn>,
     history_from: Option<&Archive>,
     progress: &(dyn Fn(u64, u64) + Send + Sync),
-) -> Result<Outcome, ArchiveError> {
+) -> Result<RestoreOutcome, ArchiveError> {
     let mut warnings = Vec::new();
     let commit = request.choose_mode(&mut warnings, |_| Ok(copy.dir.commit()?))?;
     let job = Job { copy, to: Destination::open(request).await?, lsn, history_from, progress };
@@ -99,7 +98,7 @@ pub(super) async fn restore(
     if data.lost_ranges.iter().any(|gap| job.needs_archive(gap)) {
         warnings.push(OFFLOADED.into());
     }
-    Ok(Outcome { data, commit, warnings })
+    Ok(RestoreOutcome { data, commit, warnings })
 }
 
 fn is_damage(error: &ArchiveError) -> bool {
@@ -180,7 +179,7 @@ impl<'a> Job<'a> {
         let from = last.lsn;
         staging.advance(from)?;
         self.copy.dir.read_log(origin, |info, record| {
-            let AnyRecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = *info;
+            let RecordInfo { start, end: lsn, epoch, chain, time_ms, .. } = *info;
             if lsn <= reach {
                 let replayed = record.apply_with(staging.state.record(lsn, Some(time_ms)).replaying());
                 replayed.map_err(|what| OpenError::Replay { lsn, what: what.to_string() })?;

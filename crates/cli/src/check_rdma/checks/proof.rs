@@ -1,8 +1,8 @@
 //! The proof that a replica runs before it depends on a verbs link (S6).
 
-use headwater_attach::internal::RdmaFault;
+use headwater_attach::RdmaFault;
 use headwater_protocol::replication::STEP_MAX;
-use headwater_rdma::internal::{PROOF_WORDS, prove};
+use headwater_rdma::{PROOF_WORDS, prove};
 
 use super::{Check, Measured};
 use crate::check_rdma::side::{Fault, LOG, LOG_DATA_WORDS, Side};

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use headwater_client::view_internal::{self, Local};
 use headwater_client::{
-    ChangeKind, Client, FeedBatch, FeedPosition, HeadMap, StateError, View, ViewError, ViewState,
+    ChangeKind, Client, FeedBatch, FeedPosition, HeadMap, Local, StateError, View, ViewError, ViewState,
 };
 use headwater_protocol::response::Reflects;
 use headwater_protocol::{Consistency, Entry, Lsn, Seqno, Served, ShardName};
@@ -111,8 +110,8 @@ async fn session(
     local: &Barriers,
     pace: &mut ReadPace,
 ) -> Result<(), ViewError> {
-    let map = view_internal::head_map(&client, MODELLED, local(MODELLED)).await?;
-    let view = view_internal::view(&client, MODELLED, state, local(MODELLED)).await?;
+    let map = client.head_map_with(MODELLED, local(MODELLED)).await?;
+    let view = client.open_view_with(MODELLED, state, local(MODELLED)).await?;
     let heads = |map: &HeadMap| {
         Seen::View(map.iter().map(|(name, head)| (name.clone(), head.clone(), None)).collect())
     };

@@ -4,8 +4,7 @@ use headwater_client::{ClientError, Effect, Outcome};
 use headwater_forward::Forwarder;
 use headwater_node::{Admitted, Operation, Origin, Reply, Sliced, Write, WriteTarget};
 use headwater_protocol::Error;
-use headwater_protocol::internal::WriteAttempt;
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 
 use super::Call;
 

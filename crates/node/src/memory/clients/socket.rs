@@ -30,7 +30,6 @@ const INTERVAL: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration:
 ///
 /// Invariant: the charge covers the send queue, except for about 16 KiB. While there is a backlog, it also
 /// covers the receive queue, because the connection may then leave requests unread.
-#[non_exhaustive]
 pub struct SocketMeter {
     socket: RawFd,
     is_encrypted: bool,

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, StreamExt, StreamFuture};
+use headwater_protocol::forwarding::Hop;
 use headwater_protocol::frame::Frame;
-use headwater_protocol::internal::Hop;
 use headwater_protocol::{Consistency, Error, Malformed};
 use tracing::debug;
 

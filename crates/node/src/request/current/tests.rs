@@ -55,7 +55,7 @@ impl Service for Reader {
             Operation::WatchPrefix { prefix, with_meta } => {
                 Handled::Stream(stream_changes(log, prefix, with_meta, || Some(Lsn::ZERO), account))
             }
-            _ => Handled::unsupported(),
+            other => unreachable!("no test sends {other:?}"),
         }
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::Lsn;
 use headwater_protocol::retention::RetentionPolicy;
-use headwater_shard_log::internal::deletion_after;
 use headwater_shard_log::{AsyncLog, ShardLog, Whole};
 use tokio::time::sleep;
 
@@ -46,7 +45,7 @@ impl Deletions {
 
     async fn next(&mut self) -> Lsn {
         loop {
-            self.last = deletion_after(&self.log, self.last).await;
+            self.last = self.log.deletion_after(self.last).await;
             sleep(DELAY).await;
             let log = self.log.clone();
             if self.can_expire(&*log.view(Whole).await) {

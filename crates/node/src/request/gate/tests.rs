@@ -2,13 +2,17 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_protocol::commit::{Commit, Condition};
 use headwater_protocol::{Consistency, Lsn, Seqno, ShardName};
+use headwater_security::Role;
 
 use super::*;
 use crate::memory::{Memory, Plan};
 use crate::reserved::CATALOG;
 
 fn gate(name: &str, role: Role, shards: &str) -> Gate {
-    Gate::new(Some(Principal { name: name.into(), role, shards: shards.into() }.into()), Account::unbounded())
+    Gate::new(
+        Some(Principal { name: name.into(), role, prefixes: vec![shards.into()] }.into()),
+        Account::unbounded(),
+    )
 }
 
 fn admit(gate: &Gate, operation: Operation) -> Result<Operation, Error> {
@@ -74,8 +78,7 @@ fn every_name_and_prefix_must_be_accessible() {
 
 #[test]
 fn i4_only_a_node_may_name_the_user_of_a_request_id() {
-    use headwater_protocol::internal::WriteAttempt;
-    use headwater_protocol::request_id::RequestId;
+    use headwater_protocol::request_id::{RequestId, WriteAttempt};
 
     let key = |id: RequestId, user: &str, role| {
         let write = Write::Truncate { shard: name("a"), cut: Seqno::ZERO }.with_id(WriteAttempt::first(id));

@@ -1,16 +1,14 @@
 //! A write with a request id, and the key under which the id belongs to its user (I4).
 
 use aws_lc_rs::digest::{Context, SHA256};
-use headwater_protocol::internal::WriteAttempt;
 use headwater_protocol::receipt::{Fingerprint, IdKind, Key};
-use headwater_protocol::request_id::RequestId;
+use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::shard_write::{Action, ShardWrite};
 
 use super::Write;
 
 /// A write with a request id.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Identified {
     /// The id.
     pub attempt: WriteAttempt,

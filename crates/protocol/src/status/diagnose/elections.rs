@@ -1,7 +1,7 @@
 //! What would keep automatic failover from working, although an RW still serves.
 
 use crate::CommitMode;
-use crate::internal::ElectionMethod;
+use crate::election::ElectionMethod;
 use crate::status::{HealthStatus, NodeReport, Role};
 
 /// Why a node that has `election_timeout` but no etcd would not see its RW replaced (F25).

@@ -69,7 +69,6 @@ fn errors_name_the_line_and_no_secret() {
         ("\nSecret for ann: 7654321\n", 2, "expected"),
         ("[ann]\nshards = []\n", 2, "list of prefixes is empty"),
         ("[ann]\nshards = ['a/', '']\n", 2, "grants all shards"),
-        ("[ann]\nshards = '\u{ffff}'\n", 2, "U+FFFF"),
         ("[ann]\nshards = [7654321]\n", 2, "a list of prefixes"),
         ("[ann]\nrole = 'king'\n", 2, "king"),
         ("\n\n[ann\n", 3, "unclosed table"),

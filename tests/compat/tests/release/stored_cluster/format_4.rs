@@ -8,7 +8,7 @@ use std::path::Path;
 
 use headwater_client::Lsn;
 use headwater_harness::cluster::{Node, eventually};
-use headwater_tests::internal::Process;
+use headwater_tests::kit::Process;
 use serde_json::json;
 
 use super::steps::expected;

@@ -2,7 +2,7 @@
 
 use headwater_harness::accidents::{Accident, Recovery};
 use headwater_harness::cluster::eventually;
-use headwater_harness::internal::heal_until_stable;
+use headwater_harness::heal_until_stable;
 use headwater_harness::load::Load;
 use headwater_protocol::CommitMode;
 use tracing::info;

@@ -1,6 +1,6 @@
 //! Describes the injected faults, for the shared decision whether the cluster must serve.
 
-use headwater_harness::internal::{Ability, Conditions, FaultTestbed};
+use headwater_harness::{Ability, Conditions, FaultTestbed};
 use headwater_protocol::status::NodeReport;
 
 use super::doubt::log_end;

@@ -9,9 +9,9 @@ use headwater_client::Connection;
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::copy_all;
-use headwater_harness::internal::{BLOCK_BYTES, FaultTestbed, FileDamage};
 use headwater_harness::load::Load;
 use headwater_harness::snapshot::snapshot;
+use headwater_harness::{BLOCK_BYTES, FaultTestbed, FileDamage};
 use headwater_protocol::{CommitMode, Consistency};
 use tracing::info;
 

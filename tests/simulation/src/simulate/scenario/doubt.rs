@@ -6,8 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use headwater_harness::health;
-use headwater_harness::internal::{Conditions, LogEvidence, files_with_extension};
+use headwater_harness::{Conditions, LogEvidence, files_with_extension, health};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::{LogPosition, NodeReport};

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use headwater_harness::accidents::{Recovery, Testbed};
-use headwater_harness::internal::{Disruption, FaultTestbed, Link, heal};
 use headwater_harness::load::Load;
+use headwater_harness::{Disruption, FaultTestbed, Link, heal};
 use headwater_protocol::CommitMode;
 use tokio::time::{sleep, sleep_until};
 use tracing::info;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use headwater_harness::internal::FaultTestbed;
+use headwater_harness::FaultTestbed;
 use headwater_protocol::ShardName;
 use headwater_protocol::status::ReadLeaseState;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headwater_harness::accidents::Recovery;
-use headwater_harness::internal::{Disruption, Link, heal};
 use headwater_harness::load::Load;
+use headwater_harness::{Disruption, Link, heal};
 use headwater_protocol::CommitMode;
 
 use super::{Cluster, NODES};

@@ -10,7 +10,7 @@ use headwater_harness::accidents::{Disk, Recovery, Testbed};
 use headwater_harness::cluster::Node;
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_harness::health::Unhealthy;
-use headwater_harness::internal::{FaultTestbed, Link, heal_until_stable};
+use headwater_harness::{FaultTestbed, Link, heal_until_stable};
 use headwater_protocol::CommitMode;
 use tracing::info;
 

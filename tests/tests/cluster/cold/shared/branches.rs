@@ -4,7 +4,7 @@ use std::path::Path;
 
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
-use headwater_tests::internal::{ClusterExt, NodeExt, cli, committed, delete_files, shard as name};
+use headwater_tests::kit::{ClusterExt, NodeExt, cli, committed, delete_files, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;

@@ -8,7 +8,7 @@ use headwater_client::{ClientError, RetentionPolicy};
 use headwater_protocol::Error;
 use headwater_protocol::status::ProblemKind::OffloadFailing;
 use headwater_tests::cluster::until_resumed;
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, NodeExt, S3Fault, S3Proxy, seqno, shard as name, until_cleared, until_shown,
 };
 use headwater_tests::promotion::hand_over;

@@ -7,7 +7,7 @@ use headwater_client::{ClientError, FeedError, FeedStart};
 use headwater_embedded::Replica;
 use headwater_protocol::status::ProblemKind;
 use headwater_protocol::{Consistency, Error};
-use headwater_tests::internal::{
+use headwater_tests::kit::{
     ClusterExt, NodeExt, archived_objects, cli, delete_files, flip_bit, seqno, shard as name,
 };
 use serde_json::{Value, json};

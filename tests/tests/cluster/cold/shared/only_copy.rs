@@ -2,7 +2,7 @@
 
 use headwater_client::Promotion;
 use headwater_harness::files::copy_all;
-use headwater_tests::internal::{NodeExt, cli, delete_files, flip_bit, seqno, shard as name};
+use headwater_tests::kit::{NodeExt, cli, delete_files, flip_bit, seqno, shard as name};
 use headwater_tests::promotion::promote;
 
 use super::*;

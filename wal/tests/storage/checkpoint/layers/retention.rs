@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use headwater_protocol::retention::RetentionPolicy;
-use headwater_shard_log::internal::aged_up_to;
 use headwater_shard_log::retention::{self, Plan};
 
 use super::*;
@@ -159,7 +158,7 @@ fn t5_entries_expire_by_their_lsns_whatever_their_times() {
         let lsns = Vec::from_iter(node.log.read("s", resident).unwrap().iter().map(|(_, meta)| meta.lsn()));
         assert!(!is_evicted || node.worker.evict_to(lsn(next - 1)).unwrap());
         let read_bytes = || layers::status(&node.log, Some(&node.store)).unwrap().read_bytes;
-        let aged = |end| aged_up_to(expired_before(0), end, ALL);
+        let aged = |end| expired_before(0).aged_up_to(end, ALL);
         // A plan of one kind must not use what the other kind has remembered.
         for (limits, expected) in [
             (expired_before(50), 0),

@@ -15,7 +15,7 @@ use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::delay_flushes;
+use headwater_tests::kit::delay_flushes;
 use plotters::style::RGBColor;
 use serde_json::{Value, json};
 

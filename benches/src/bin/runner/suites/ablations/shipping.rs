@@ -6,7 +6,7 @@ use benches::load;
 use benches::system::{Dirs, Headwater, Stream, program};
 use headwater_protocol::CommitMode;
 use headwater_tests::faulty_host::FaultyHost;
-use headwater_tests::internal::delay_flushes;
+use headwater_tests::kit::delay_flushes;
 use plotters::style::RGBColor;
 use serde_json::json;
 use tempfile::TempDir;

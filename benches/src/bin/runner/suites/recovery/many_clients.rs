@@ -1,11 +1,10 @@
 //! What 1,000 clients with TLS and users cost the nodes when they start, and during a switchover.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use benches::shard;
 use benches::system::Headwater;
@@ -15,7 +14,7 @@ use headwater_client::{Client, Connection, Identity, Options, Promotion};
 use headwater_harness::cluster::{Member, PATIENCE};
 use headwater_protocol::Consistency;
 use headwater_security::{Role, User};
-use headwater_tests::internal::threads;
+use headwater_tests::kit::threads;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -193,7 +193,7 @@ async fn r9_a_waiting_read_is_served_once_the_index_shows_its_shard_unchanged() 
         let mut unrelated = pin!(pair.strong(&unrelated, pair.now()));
         let mut changed = pin!(pair.strong(&changed, pair.now()));
         assert!(settle(&mut unrelated).await.is_pending() && settle(&mut changed).await.is_pending());
-        let record = headwater_wal::AnyRecord::V1(headwater_wal::Record::Change(change.clone()));
+        let record = headwater_wal::Record::Change(change.clone());
         let start = Lsn::new(40);
         let epoch = Epoch::new(1);
         let received =

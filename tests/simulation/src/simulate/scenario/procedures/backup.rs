@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use headwater_archive::internal::{DataCopy, Request};
-use headwater_archive::{Archive, ArchiveError, Until};
+use headwater_archive::{Archive, ArchiveError, DataCopy, RestoreRequest, Until};
 use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::{copy_all, snapshot_all};
@@ -111,7 +110,7 @@ impl Backup {
     ) -> Result<(), ArchiveError> {
         let archive = Archive::open(&self.path("archive"))?;
         let offload_to = offload_to.map(Archive::open).transpose()?;
-        let mut request = Request::new(to);
+        let mut request = RestoreRequest::new(to);
         request.offload_to = offload_to.as_ref();
         if self.source == Source::ArchiveAtLsn {
             request.until = Until::Lsn(self.durable);

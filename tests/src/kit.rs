@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! use headwater_tests::cluster::Cluster;
-//! use headwater_tests::internal::{NodeExt, assert_head};
+//! use headwater_tests::kit::{NodeExt, assert_head};
 //!
 //! async fn a_write_survives_a_crash() {
 //!     let mut cluster = Cluster::start(&[("commit", "flushed:1")], &["tcp"]).await;

@@ -10,7 +10,6 @@ use super::Relay;
 use super::requests::HeldRequest;
 
 /// What the relay does with a request.
-#[non_exhaustive]
 pub enum Action {
     /// Sends it to the node.
     Forward,

@@ -53,7 +53,6 @@ pub struct Http {
 
 /// A response of the data API.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct HttpResponse {
     /// The status code.
     pub status: u16,

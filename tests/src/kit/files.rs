@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use headwater_harness::internal::{FileDamage, files_with_extension};
+use headwater_harness::{FileDamage, files_with_extension};
 
 use crate::cluster::report_skipped;
 use crate::small_disk::SmallDisk;

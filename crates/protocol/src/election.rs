@@ -7,7 +7,6 @@ use crate::Epoch;
 /// What chooses the node that starts a promotion, on a node that has `election_timeout`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ElectionMethod {
     /// The leader key in etcd.
     Etcd,
@@ -17,7 +16,6 @@ pub enum ElectionMethod {
 
 /// An RW's statement that the promises of a quorum alone fence it, so that voters may replace it (F25).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ElectionPermit {
     /// The RW's epoch. The permit says nothing about a later one.
     pub epoch: Epoch,
@@ -35,7 +33,6 @@ impl ElectionPermit {
 /// The voting members of etcd, as the RW last found them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct EtcdMembers {
     /// How many there are.
     pub total: usize,

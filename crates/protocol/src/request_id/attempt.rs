@@ -8,7 +8,6 @@ use crate::{Lsn, Malformed};
 
 /// One attempt of a write that has an id.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct WriteAttempt {
     /// The id.
     pub id: RequestId,

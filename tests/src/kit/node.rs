@@ -91,7 +91,7 @@ impl NodeExt for Node {
     }
 
     fn limit_memory(&mut self, name: &str, flag: char, mib: u64) -> &mut Node {
-        self.run(concat!(env!("CARGO_MANIFEST_DIR"), "/src/internal/limited"))
+        self.run(concat!(env!("CARGO_MANIFEST_DIR"), "/src/kit/limited"))
             .set_variable("PROGRAM", program(name))
             .set_variable("ULIMIT", format!("-{flag} {}", mib << 10))
     }

@@ -16,7 +16,6 @@ type Trigger = fn(&Request) -> bool;
 
 /// What a [`FaultyRelay`] does.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Fault {
     /// The node executes the request, and the connection closes instead of the response.
     LoseResponse(Trigger),

@@ -12,7 +12,7 @@ use crate::regions::progress;
 /// The region that each side of a standby link exports for the proof. The peer writes.
 pub const PROOF_REGION: u32 = 5;
 
-/// The progress word in which a replica reports its [`RdmaFallback`](super::RdmaFallback); 0 for none.
+/// The progress word in which a replica reports its [`RdmaFallback`](crate::rdma_fallback::RdmaFallback); 0 for none.
 pub const RDMA_FALLBACK: usize = progress::DEMAND + 1;
 
 /// How long the RW keeps a proven link for its attach. The RO first flushes what it received on its previous link.

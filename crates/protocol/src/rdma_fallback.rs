@@ -23,7 +23,7 @@ impl RdmaFallback {
         [Mtu, Unreachable, LockedMemory, Address, LinkFailed, Other]
     };
 
-    /// Reads [`RDMA_FALLBACK`](super::RDMA_FALLBACK). A later release may report further causes.
+    /// Reads [`RDMA_FALLBACK`](crate::replication::standby::RDMA_FALLBACK). A later release may report further causes.
     pub fn from_word(word: u64) -> Option<RdmaFallback> {
         let known = RdmaFallback::ALL.into_iter().find(|cause| *cause as u64 == word);
         known.or((word != 0).then_some(RdmaFallback::Other))

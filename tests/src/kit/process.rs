@@ -15,7 +15,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The result of a program that has exited.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Output {
     /// Its exit code.
     pub code: i32,

@@ -12,7 +12,6 @@ use crate::s3::S3;
 
 /// An upload that has reached the proxy.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Put {
     /// The path and query of its URL.
     pub path: String,
@@ -24,7 +23,6 @@ pub struct Put {
 
 /// What the proxy does instead of forwarding a request.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum S3Fault {
     /// Responds with this status code.
     Status(u16),
