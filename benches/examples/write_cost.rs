@@ -1,6 +1,6 @@
 //! What request ids and a shared shard add to the CPU time of an append. `scripts/bench write-cost` runs it.
 //!
-//! Each sample starts an RW and one RO on tcp. Without ids, they have log format 3. Each writer has its own connection,
+//! Each sample starts an RW and one RO on tcp. Each writer has its own connection,
 //! or all share one, and appends 200-byte entries. The time is that of both nodes and of the clients.
 
 use std::time::{Duration, Instant};
@@ -25,12 +25,17 @@ enum Case {
 async fn sample(case: Case, writers: usize, connections: usize) -> f64 {
     let dir = tempfile::tempdir().expect("a directory can be created");
     let mut rw = Node::rw(dir.path(), "rw").as_shipped();
-    rw.set("log-format-max", if case == Case::WithoutIds { 3 } else { 4 }).start().await;
+    rw.start().await;
     let mut ro = Node::ro(dir.path(), "ro", rw.address(), "tcp").as_shipped();
     ro.start().await;
     ro.attached().await;
     let options = Options { nodes: vec![rw.address().into()], ..Options::default() };
-    let clients = join_all((0..connections).map(|_| connect(options.clone()))).await;
+    let mut clients = join_all((0..connections).map(|_| connect(options.clone()))).await;
+    if case == Case::WithoutIds {
+        // A write that is bound to one epoch is never retried, so it has no id.
+        let epoch = rw.status().await.epoch;
+        clients.iter_mut().for_each(|client| *client = client.in_epoch(epoch));
+    }
     let run = async |time: Duration| {
         let end = Instant::now() + time;
         let write = |writer: usize| {

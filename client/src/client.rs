@@ -3,7 +3,6 @@ mod meta;
 pub(crate) mod retention;
 mod shard_info;
 mod shard_write;
-mod fallback;
 pub(crate) mod producer;
 mod write;
 
@@ -13,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_protocol::forwarding::Author;
 use headwater_protocol::request_id::RequestId;
-use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{CommitMode, Consistency, Epoch, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use tokio::time::Instant;
@@ -42,7 +41,7 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 /// - A session has monotonic reads and reads its own writes, even with [`Consistency::Eventual`].
 /// - The client pins one cluster id and checks it on every connection, including reconnects, redirects and
 ///   resumed watches. It sends no read or write to a node that has not joined yet, or has another id; the
-///   latter is reported as [`ClientError::NotHeadwater`]. A restored cluster has a new id, and needs a new
+///   latter is reported as [`ClientError::OtherCluster`]. A restored cluster has a new id, and needs a new
 ///   client.
 ///
 /// A clone shares connections and session; [`Client::session`] shares connections only.
@@ -67,7 +66,7 @@ impl Client {
     ///
     /// If the seeds belong to different clusters, the one with the most responding nodes is pinned, provided that
     /// it is named first or that the other named nodes occupy addresses of its members. Any other
-    /// disagreement, including a tie, is a [`ClientError::NotHeadwater`] that lists the ids. Name several
+    /// disagreement, including a tie, is a [`ClientError::OtherCluster`] that lists the ids. Name several
     /// nodes: a stray node goes undetected if all others are silent for 1 s.
     ///
     /// ```no_run
@@ -215,10 +214,6 @@ impl Client {
         Client { deadline, ..self.clone() }
     }
 
-    pub(crate) fn commit_mode(&self) -> Option<CommitMode> {
-        self.commit
-    }
-
     pub(crate) fn identity(&self) -> &Identity {
         &self.options.identity
     }
@@ -356,14 +351,13 @@ impl Client {
     /// The status of every seed and discovered node. Works while the RW is down. A node of another cluster
     /// has an error instead.
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, ClientError>)> {
-        let reports = self.reports().await.into_iter();
-        reports.map(|(address, report)| (address, report.map(|report| report.status))).collect()
-    }
-
-    /// Like [`Client::status`], with each node's complete status, including read leases.
-    pub async fn reports(&self) -> Vec<(String, Result<NodeReport, ClientError>)> {
         let reports = self.nodes.survey(Scope::All, self.expiry()).await;
         reports.into_iter().map(|(node, status)| (node.address.clone(), status)).collect()
+    }
+
+    /// The same as [`Client::status`].
+    pub async fn reports(&self) -> Vec<(String, Result<NodeStatus, ClientError>)> {
+        self.status().await
     }
 
     /// The level to request for `requested`, so that the result is not older than the session.
@@ -416,7 +410,6 @@ impl Client {
                 // An RO stands in for the RW, and must be as current.
                 consistency = Consistency::Strong;
             }
-            let mut too_old = 0;
             for (at, node) in readers.iter().enumerate() {
                 let left = expires.saturating_duration_since(Instant::now());
                 if left.is_zero() && error.is_some() {
@@ -440,13 +433,6 @@ impl Client {
                         self.session.observe(lsn.unwrap_or_default());
                         let is_strong = consistency == Consistency::Strong;
                         return Ok(if is_strong { value.at_least(position) } else { value });
-                    }
-                    Err(failure) if failure.is_old_protocol() => {
-                        too_old += 1;
-                        if too_old == readers.len() {
-                            return Err(failure);
-                        }
-                        error.get_or_insert(failure);
                     }
                     Err(failure) if failure.is_node_failure() => {
                         // A timeout does not replace an earlier, more informative error.

@@ -1,6 +1,6 @@
 //! Confirms the RW's clock for retention.
 
-use headwater_protocol::order::AdminCommand;
+use headwater_protocol::order::Order;
 use tokio::time::Instant;
 
 use crate::{Client, ClientError, operation};
@@ -24,10 +24,10 @@ impl Client {
         let expires = self.expiry();
         let left = || expires.saturating_duration_since(Instant::now());
         let (address, rw) = self.rw_report().await?;
-        let time_ms = rw.health.and_then(|health| health.wall_ms).ok_or_else(|| {
+        let time_ms = rw.health.wall_ms.ok_or_else(|| {
             ClientError::InvalidArgument(format!("the RW at {address} takes no confirmation; upgrade it"))
         })?;
-        let command = operation::order(&AdminCommand::ConfirmClock);
+        let command = operation::order(&Order::ConfirmClock);
         self.open_checked(&address, left()).await?.0.perform(command, left()).await?;
         let was_waiting = rw.retention.is_some_and(|retention| retention.clock_doubt.is_some());
         Ok(ClockConfirmation { time_ms, was_waiting })

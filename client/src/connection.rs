@@ -12,8 +12,7 @@ use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::{NodeReport, NodeStatus};
-use headwater_protocol::v2::Response as AnyResponse;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, Lsn, Seqno, ShardName};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -23,7 +22,7 @@ use tokio::time::Instant;
 
 use self::shared::{Call, LostOnDrop, Shared, drive};
 use crate::ClientError;
-use crate::operation::message::Message;
+use crate::operation::message::{Message, reflected};
 use crate::operation::{self, Cas, Head, Operation, Scan, Shards, Truncated};
 use crate::socket::{self, Frames, Opened, Progress};
 use crate::timing::{Interrupted, Successor, expiry_from};
@@ -63,7 +62,8 @@ impl Connection {
     /// them together may take eight times as long. A lookup that times out continues, and the next call uses its
     /// result.
     ///
-    /// Every error is determinate: [`ClientError::Unreachable`], [`ClientError::NotHeadwater`], or
+    /// Every error is determinate: [`ClientError::Unreachable`], [`ClientError::NotHeadwater`],
+    /// [`ClientError::OtherVersion`], or
     /// [`ClientError::InvalidArgument`] for a malformed address.
     pub async fn open(address: &str, timeout: Duration) -> Result<Connection, ClientError> {
         Connection::open_as(&Identity::default(), address, timeout).await
@@ -88,12 +88,11 @@ impl Connection {
         progress: Progress,
     ) -> BoxFuture<'a, Result<(Connection, Duration), ClientError>> {
         Box::pin(async move {
-            let Opened { reader, writer, version, round_trip } =
+            let Opened { reader, writer, round_trip } =
                 socket::open(address, identity, timeout, progress).await?;
             let shared = Arc::new(Shared {
                 address: address.into(),
                 identity: identity.clone(),
-                version,
                 socket: writer,
                 calls: Mutex::default(),
                 outbox: Mutex::default(),
@@ -108,11 +107,6 @@ impl Connection {
     /// The address it was opened with.
     pub fn address(&self) -> &str {
         &self.0.shared.address
-    }
-
-    /// The protocol version that this connection negotiated.
-    pub fn protocol_version(&self) -> u16 {
-        self.0.shared.version
     }
 
     pub(crate) fn identity(&self) -> &Identity {
@@ -137,13 +131,9 @@ impl Connection {
         request: R,
         deadline: Duration,
         successor: Successor<'_>,
-    ) -> Result<R::Response, ClientError> {
+    ) -> Result<Response, ClientError> {
         request.check()?;
         let shared = &*self.0.shared;
-        // An older node would close the connection, and fail every request in flight.
-        if R::VERSION > shared.version {
-            return Err(ClientError::old_protocol(&shared.address, shared.version));
-        }
         let began = Instant::now();
         let expires = expiry_from(began, deadline);
         let is_write = request.is_write();
@@ -170,12 +160,12 @@ impl Connection {
         let unreachable = |why| ClientError::Unreachable { address: address(), why };
         let mut call = Call::register(shared).map_err(unreachable)?;
         let mut frame = BytesMut::with_capacity(request.bytes() + 128);
-        request.encode(shared.version, call.id, node_deadline_ms(expires), &mut frame);
+        request.encode(call.id, node_deadline_ms(expires), &mut frame);
         shared.send(frame, call.in_burst).map_err(unreachable)?;
 
         match successor.race(&mut call.response, began, expires).await {
-            Ok(Ok(Ok(AnyResponse::V1(Response::Error(error))))) => Err(ClientError::Refused(error)),
-            Ok(Ok(Ok(response))) => R::response(response).ok_or_else(|| self.mismatched(is_write)),
+            Ok(Ok(Ok(Response::Error(error)))) => Err(error.into()),
+            Ok(Ok(Ok(response))) => Ok(response),
             Ok(Ok(Err(malformed))) => Err(self.malformed(malformed.to_string(), is_write)),
             Ok(Err(_)) => {
                 let why = shared.calls.lock().lost.clone().unwrap_or_default();
@@ -211,7 +201,7 @@ impl Connection {
     ) -> Result<(T, Option<Lsn>), ClientError> {
         let is_write = operation.request.is_write();
         let response = self.exchange(operation.request, deadline, successor).await?;
-        let lsn = R::reflected(&response);
+        let lsn = reflected(&response);
         let result = (operation.parse)(response).ok_or_else(|| self.mismatched(is_write))?;
         Ok((result, lsn))
     }
@@ -295,11 +285,6 @@ impl Connection {
 
     /// The node's status.
     pub async fn status(&self, deadline: Duration) -> Result<NodeStatus, ClientError> {
-        Ok(self.report(deadline).await?.status)
-    }
-
-    /// The node's complete status, including read leases.
-    pub async fn report(&self, deadline: Duration) -> Result<NodeReport, ClientError> {
         Ok(self.perform(operation::status(), deadline).await?.0)
     }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use headwater_protocol::annotations::WriteLoss;
-use headwater_protocol::order::AdminCommand;
+use headwater_protocol::order::Order;
 use headwater_protocol::replication::Member;
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{CommitMode, Error};
 use tokio::time::{Instant, sleep};
 
@@ -32,13 +32,12 @@ impl Client {
             let why = format!("the RW at {address} cannot change its commit mode; upgrade it");
             return Err(ClientError::InvalidArgument(why));
         }
-        self.administer(&address, &AdminCommand::SetCommitMode { mode }).await?;
+        self.administer(&address, &Order::SetCommitMode { mode }).await?;
         let unknown =
             |why: &str| Error::Unknown(format!("{why}; check `headwater status`, and repeat the command"));
         let expires = self.expiry().max(Instant::now() + CHANGE_TIMEOUT);
         while Instant::now() < expires {
-            let nodes =
-                Vec::from_iter(self.reports().await.into_iter().filter_map(|(_, report)| report.ok()));
+            let nodes = Vec::from_iter(self.status().await.into_iter().filter_map(|(_, report)| report.ok()));
             match nodes.iter().filter(|node| node.role == Role::Rw).max_by_key(|rw| rw.epoch) {
                 Some(rw) if rw.commit == Some(mode) && is_established(rw, &nodes) => {
                     return Ok(before.commit.unwrap_or_default());
@@ -56,12 +55,12 @@ impl Client {
     pub async fn acknowledge_loss(&self) -> Result<Vec<WriteLoss>, ClientError> {
         let (address, rw) = self.rw_report().await?;
         if let Some(latest) = rw.write_losses.last() {
-            self.administer(&address, &AdminCommand::AcknowledgeLoss { epoch: latest.epoch }).await?;
+            self.administer(&address, &Order::AcknowledgeLoss { epoch: latest.epoch }).await?;
         }
         Ok(rw.write_losses)
     }
 
-    async fn administer(&self, address: &str, command: &AdminCommand) -> Result<(), ClientError> {
+    async fn administer(&self, address: &str, command: &Order) -> Result<(), ClientError> {
         let expires = self.expiry();
         let left = || expires.saturating_duration_since(Instant::now());
         self.open_checked(address, left()).await?.0.perform(operation::order(command), left()).await.map(drop)
@@ -69,10 +68,10 @@ impl Client {
 }
 
 /// Whether `rw` commits in its mode, and each member among the responding `nodes` would continue with it.
-fn is_established(rw: &NodeReport, nodes: &[NodeReport]) -> bool {
+fn is_established(rw: &NodeStatus, nodes: &[NodeStatus]) -> bool {
     let is_local = rw.commit == Some(CommitMode::Local);
     let knows_mode =
         |member: &Member| nodes.iter().all(|node| node.node != member.node || node.commit == rw.commit);
-    let committed = rw.failover.as_ref().and_then(|log| log.committed);
+    let committed = rw.failover.committed;
     (is_local || committed.is_some_and(|at| at.epoch == rw.epoch)) && rw.members.nodes.iter().all(knows_mode)
 }

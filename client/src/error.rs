@@ -6,10 +6,26 @@ use thiserror::Error;
 
 /// Why an operation failed. [`ClientError::kind`] tells whether it may still have taken effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// The node rejected the request. The [`Error`](enum@Error) gives the reason.
     #[error(transparent)]
-    Refused(#[from] Error),
+    Refused(Error),
+    /// A write or watch failed because its shard is deleted.
+    #[error("{refusal}")]
+    #[non_exhaustive]
+    ShardDeleted {
+        /// The shard's last head. A [recreation](crate::Commit::recreate) must start above it.
+        head: Seqno,
+        /// The node's response.
+        refusal: Error,
+    },
+    /// A watch, feed or view ended because the cluster has lost or replaced entries that it had passed.
+    #[error("{why}")]
+    HistoryChanged {
+        /// What has changed, and the remedy.
+        why: String,
+    },
     /// The connection could not be opened, so nothing was sent. Retry, or use another node.
     #[error("{address} cannot be reached: {why}")]
     Unreachable {
@@ -38,12 +54,28 @@ pub enum ClientError {
         /// Whether the request was a write in flight.
         in_flight_write: bool,
     },
-    /// The peer is not a node, has an incompatible version, or belongs to another cluster. Check the address.
+    /// The peer is not a node. Check the address.
     #[error("{address} {why}")]
     NotHeadwater {
         /// The address.
         address: String,
         /// What it is instead.
+        why: String,
+    },
+    /// The node has no protocol version in common with this client. Upgrade the older one.
+    #[error("{address} {why}")]
+    OtherVersion {
+        /// The node's address.
+        address: String,
+        /// The versions of both.
+        why: String,
+    },
+    /// The node belongs to another cluster than this client, or than another of its seeds. Check the addresses.
+    #[error("{address} {why}")]
+    OtherCluster {
+        /// The node's address.
+        address: String,
+        /// The ids of the clusters.
         why: String,
     },
     /// Authentication or TLS verification failed. Check the user, secret and certificates.
@@ -60,8 +92,7 @@ pub enum ClientError {
         /// The addresses tried, for display.
         nodes: String,
     },
-    /// The response is invalid, or contradicts earlier ones ([`ClientError::is_history_changed`]). A write may have
-    /// happened.
+    /// The response is invalid. A write may have happened.
     #[error("{address} sent an unexpected response: {why}{}", unknown_outcome(*.in_flight_write))]
     Malformed {
         /// The node's address.
@@ -80,63 +111,46 @@ fn unknown_outcome(in_flight_write: bool) -> &'static str {
     if in_flight_write { "; the write may have happened" } else { "" }
 }
 
-/// Marks the [`ClientError::Malformed`] that reports a changed history. The enum is exhaustive, so it cannot gain a
-/// variant.
-const HISTORY_CHANGED: &str = "history changed under the watch";
-
-/// Marks the [`ClientError::NotHeadwater`] for a request that the node's protocol version lacks.
-const OLD_PROTOCOL: &str = "is too old for this request";
-
-/// Marks the [`ClientError::NotHeadwater`] for a node whose cluster is not the client's.
-pub(crate) const OTHER_CLUSTER: &str = "belongs to another cluster";
+impl From<Error> for ClientError {
+    fn from(error: Error) -> ClientError {
+        match error {
+            Error::ShardDeleted { head, .. } => ClientError::ShardDeleted { head, refusal: error },
+            Error::HistoryLost(_) => ClientError::HistoryChanged { why: error.to_string() },
+            error => ClientError::Refused(error),
+        }
+    }
+}
 
 impl ClientError {
-    pub(crate) fn is_other_cluster(&self) -> bool {
-        matches!(self, ClientError::NotHeadwater { why, .. } if why.starts_with(OTHER_CLUSTER))
-    }
-
     pub(crate) fn cluster_replaced(address: &str) -> ClientError {
         let why = format!(
-            "{HISTORY_CHANGED}: it {OTHER_CLUSTER}, as after a restore, and no node of the view's cluster responds. \
-             Open the view with a new client"
+            "history changed under the watch: {address} belongs to another cluster, as after a restore, and no node of \
+             the view's cluster responds. Open the view with a new client"
         );
-        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+        ClientError::HistoryChanged { why }
     }
 
-    pub(crate) fn old_protocol(address: &str, version: u16) -> ClientError {
-        let why = format!("{OLD_PROTOCOL}: it only supports protocol version {version}; upgrade that node");
-        ClientError::NotHeadwater { address: address.into(), why }
-    }
-
-    pub(crate) fn is_old_protocol(&self) -> bool {
-        matches!(self, ClientError::NotHeadwater { why, .. } if why.starts_with(OLD_PROTOCOL))
-    }
-
-    /// Whether the request needs a newer release on the node that the message names, or a newer log format. Nothing
-    /// was written.
-    pub fn is_upgrade_needed(&self) -> bool {
-        self.is_old_protocol() || matches!(self, ClientError::Refused(error) if error.is_upgrade_needed())
-    }
-
-    /// Whether a write or watch failed because its shard is deleted.
+    /// Whether this is a [`ClientError::ShardDeleted`].
     pub fn is_shard_deleted(&self) -> bool {
-        matches!(self, ClientError::Refused(error) if error.is_shard_deleted())
+        matches!(self, ClientError::ShardDeleted { .. })
     }
 
     /// The last head of that deleted shard. A [recreation](crate::Commit::recreate) must start above it.
     pub fn deleted_head(&self) -> Option<Seqno> {
-        if let ClientError::Refused(error) = self { error.deleted_head() } else { None }
+        if let ClientError::ShardDeleted { head, .. } = self { Some(*head) } else { None }
     }
 
     /// The error's name in JSON, such as `timeout`.
     pub fn code(&self) -> &'static str {
         match self {
-            _ if self.is_history_changed() => "history-changed",
-            ClientError::Refused(error) => error.code().1,
+            ClientError::HistoryChanged { .. } => "history-changed",
+            ClientError::Refused(error) | ClientError::ShardDeleted { refusal: error, .. } => error.code().1,
             ClientError::Unreachable { .. } => "unreachable",
             ClientError::ConnectionLost { .. } => "connection-lost",
             ClientError::Timeout { .. } => "timeout",
-            ClientError::NotHeadwater { .. } => "not-headwater",
+            ClientError::NotHeadwater { .. }
+            | ClientError::OtherVersion { .. }
+            | ClientError::OtherCluster { .. } => "not-headwater",
             ClientError::NotAdmitted { .. } => "not-admitted",
             ClientError::NoRw { .. } => "no-rw",
             ClientError::Malformed { .. } => "malformed",
@@ -144,13 +158,11 @@ impl ClientError {
         }
     }
 
-    /// What refines the [code](ClientError::code): `shard-deleted`, `memory-quota`, `upgrade-needed` or
-    /// `request-id-reused`.
+    /// What refines the [code](ClientError::code): `shard-deleted`, `memory-quota` or `request-id-reused`.
     pub fn reason(&self) -> Option<&'static str> {
         match self {
             _ if self.is_shard_deleted() => Some("shard-deleted"),
             _ if self.is_memory_quota() => Some("memory-quota"),
-            _ if self.is_upgrade_needed() => Some("upgrade-needed"),
             _ if self.is_request_id_reused() => Some("request-id-reused"),
             _ => None,
         }
@@ -158,12 +170,12 @@ impl ClientError {
 
     /// Whether the [request id](crate::Client::with_request_id) belongs to another write. This one was not executed.
     pub fn is_request_id_reused(&self) -> bool {
-        matches!(self, ClientError::Refused(error) if error.is_id_reused())
+        matches!(self, ClientError::Refused(Error::IdReused(_)))
     }
 
     /// Whether the RW rejected a write because of its memory quota. That persists until data is removed.
     pub fn is_memory_quota(&self) -> bool {
-        matches!(self, ClientError::Refused(error) if error.is_memory_quota())
+        matches!(self, ClientError::Refused(Error::MemoryQuota(_)))
     }
 
     pub(crate) fn superseded(address: &str, in_flight_write: bool) -> ClientError {
@@ -173,23 +185,22 @@ impl ClientError {
 
     pub(crate) fn prefix_history_changed(address: &str, shard: &ShardName) -> ClientError {
         let why = format!(
-            "{HISTORY_CHANGED}: a change to shard {} was lost or replaced in a failover or rollback. Start again with a new cursor",
+            "history changed under the watch on {address}: a change to shard {} was lost or replaced in a failover or rollback. Start again with a new cursor",
             Name(shard.as_str())
         );
-        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+        ClientError::HistoryChanged { why }
     }
 
     pub(crate) fn history_changed(address: &str, seqno: Seqno) -> ClientError {
         let why = format!(
-            "{HISTORY_CHANGED}: entry {seqno} was lost or replaced in a failover or rollback. Read the shard again and start a new watch"
+            "history changed under the watch on {address}: entry {seqno} was lost or replaced in a failover or rollback. Read the shard again and start a new watch"
         );
-        ClientError::Malformed { address: address.into(), why, in_flight_write: false }
+        ClientError::HistoryChanged { why }
     }
 
-    /// Whether a watch or feed ended because the cluster has lost or replaced entries that it had passed.
+    /// Whether this is a [`ClientError::HistoryChanged`].
     pub fn is_history_changed(&self) -> bool {
-        matches!(self, ClientError::Malformed { why, .. } if why.starts_with(HISTORY_CHANGED))
-            || matches!(self, ClientError::Refused(error) if error.is_history_lost())
+        matches!(self, ClientError::HistoryChanged { .. })
     }
 
     /// Whether the operation may have happened.
@@ -212,8 +223,12 @@ impl ClientError {
             | ClientError::Timeout { .. }
             | ClientError::NoRw { .. } => true,
             ClientError::NotHeadwater { .. }
+            | ClientError::OtherVersion { .. }
+            | ClientError::OtherCluster { .. }
             | ClientError::NotAdmitted { .. }
             | ClientError::Malformed { .. }
+            | ClientError::ShardDeleted { .. }
+            | ClientError::HistoryChanged { .. }
             | ClientError::InvalidArgument(_) => false,
         }
     }
@@ -224,6 +239,8 @@ impl ClientError {
             || matches!(
                 self,
                 ClientError::NotHeadwater { .. }
+                    | ClientError::OtherVersion { .. }
+                    | ClientError::OtherCluster { .. }
                     | ClientError::NotAdmitted { .. }
                     | ClientError::Malformed { .. }
             )

@@ -1,7 +1,8 @@
 //! The changes under a prefix, in commit order.
 
-use headwater_protocol::formats::FEED_PREFIXES;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::Error;
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -49,14 +50,7 @@ impl Client {
     pub fn feed(&self, prefix: &str, start: FeedStart, consistency: Consistency) -> Feed {
         let ((out, batches), client) = (mpsc::channel(1), self.clone());
         let consistency = self.session_consistency(consistency);
-        let mut follower = Follower {
-            prefix: prefix.into(),
-            start,
-            consistency,
-            caught_up: false,
-            marks_positions: false,
-            out,
-        };
+        let mut follower = Follower { prefix: prefix.into(), start, consistency, caught_up: false, out };
         let task = tokio::spawn(async move {
             if let Err(error) = Failover::run(client, false, &mut follower).await {
                 // The consumer may be gone.
@@ -100,8 +94,6 @@ struct Follower {
     start: FeedStart,
     consistency: Consistency,
     caught_up: bool,
-    /// Whether all nodes can parse a position that records its prefix.
-    marks_positions: bool,
     out: mpsc::Sender<Result<FeedBatch, FeedError>>,
 }
 
@@ -109,7 +101,6 @@ impl Resumable for Follower {
     async fn follow_node(&mut self, failover: &mut Failover, address: &str) -> Result<(), ClientError> {
         self.start.check_prefix(&self.prefix)?;
         let (mut subscription, report) = failover.open(address).await?;
-        self.marks_positions |= report.log_format >= Some(FEED_PREFIXES);
         let consistency = match self.consistency {
             // Once caught up, the feed needs no freshness check, so it can resume while there is no RW.
             _ if self.caught_up => Consistency::Eventual,
@@ -123,7 +114,7 @@ impl Resumable for Follower {
         let result = self.forward(failover, address, &mut subscription, &mut changes).await;
         match (&result, changes) {
             // Empty batches before an unreadable history file must not extend the deadline, or retries would never end.
-            (Err(ClientError::Refused(error)), None | Some(0)) if error.is_history_unreadable() => {}
+            (Err(ClientError::Refused(Error::HistoryUnreadable { .. })), None | Some(0)) => {}
             (_, Some(count)) => failover.node_lost(opened, count > 0),
             (Err(error), None) if self.caught_up => failover.strong_read_failed(report.role, error),
             _ => {}
@@ -146,9 +137,7 @@ impl Follower {
                 Received::Status(report) => failover.probed(address, &report)?,
                 Received::Response(Response::Feed { gap, mut batch }) => {
                     batch.caught_up |= self.caught_up;
-                    if self.marks_positions {
-                        batch.position.set_prefix(&self.prefix);
-                    }
+                    batch.position.set_prefix(&self.prefix);
                     (self.start, self.caught_up) =
                         (FeedStart::After(batch.position.clone()), batch.caught_up);
                     *changes.get_or_insert(0) += batch.changes.len();

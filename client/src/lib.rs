@@ -25,9 +25,8 @@
 //! | Watch a prefix | [`watch_prefix`](Client::watch_prefix) |
 //! | Read or follow a prefix in commit order | [`feed`](Client::feed) |
 //! | Query the application's own state consistently | [`open_view`](Client::open_view), [`head_map`](Client::head_map) |
-//! | Monitor | [`status`](Client::status), [`reports`](Client::reports) |
-//! | Administer | [`promote_with_report`](Client::promote_with_report), [`forget`](Client::forget) |
-//! | Move to the newest log format | [`upgrade_format`](Client::upgrade_format) |
+//! | Monitor | [`status`](Client::status) |
+//! | Administer | [`promote`](Client::promote), [`forget`](Client::forget) |
 //! | Erase removed entries from all files | [`erase`](Client::erase) |
 //! | Confirm the clock for age limits | [`confirm_clock`](Client::confirm_clock) |
 //!
@@ -36,10 +35,6 @@
 //!
 //! An entry's data shares the connection's receive buffer. Copy small entries that you keep for long,
 //! so that the buffer can be freed.
-//!
-//! A node of release 0.1.0 has no atomic commits, deletion, `heads`, `bounds`, `tail`, `list` or prefix
-//! watches. The client sends it none of them. A read tries another node, and a write fails with an error that
-//! names the node ([`ClientError::is_upgrade_needed`]).
 
 mod client;
 mod connection;
@@ -58,7 +53,6 @@ mod session;
 mod snapshot;
 mod socket;
 mod timing;
-mod upgrade_format;
 mod confirm_clock;
 mod erase;
 mod view;
@@ -98,9 +92,10 @@ pub use operation::shard_info::{Heads, List};
 pub use operation::{Cas, Head, Scan, Shards, Truncated};
 pub use options::{Options, ReadFrom};
 pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
-pub use promotion::{ControlPlane, Promoted, Promotion, PromotionError, PromotionReport, run_promotion};
+#[doc(hidden)]
+pub use promotion::{ControlPlane, run_promotion};
+pub use promotion::{Promoted, Promotion, PromotionError};
 pub use snapshot::{Snapshot, SnapshotReader};
-pub use upgrade_format::FormatUpgrade;
 pub use view::{HeadMap, StateError, View, ViewError, ViewGuard, ViewState};
 #[doc(hidden)]
 pub use view::{Local, LocalBarrier, Update};

@@ -1,11 +1,11 @@
 //! Explains a control command that fails only because this client cannot reach the members.
 
-use headwater_protocol::status::{NodeReport, ProblemKind, cluster_problems};
+use headwater_protocol::status::{NodeStatus, ProblemKind, cluster_problems};
 
 use crate::ClientError;
 
 /// The error if some nodes did not respond, although the others show that the cluster works.
-pub(crate) fn error(reports: &[(String, Result<NodeReport, ClientError>)]) -> Option<ClientError> {
+pub(crate) fn error(reports: &[(String, Result<NodeStatus, ClientError>)]) -> Option<ClientError> {
     let problems =
         cluster_problems(reports).into_iter().filter(|problem| problem.kind == ProblemKind::NoRoute);
     let addresses = Vec::from_iter(problems.filter_map(|problem| problem.address));

@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use headwater_protocol::Epoch;
 use headwater_protocol::request_id::RequestId;
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -116,7 +116,7 @@ pub(crate) struct Nodes {
     pub(crate) resent: AtomicU64,
 }
 
-type Reports = Vec<(Arc<Node>, Result<NodeReport, ClientError>)>;
+type Reports = Vec<(Arc<Node>, Result<NodeStatus, ClientError>)>;
 
 impl Nodes {
     /// Starts with the distinct seed addresses, without contacting them.
@@ -347,7 +347,7 @@ impl Nodes {
         })
     }
 
-    async fn ask(&self, node: Arc<Node>, expires: Instant) -> (Arc<Node>, Result<NodeReport, ClientError>) {
+    async fn ask(&self, node: Arc<Node>, expires: Instant) -> (Arc<Node>, Result<NodeStatus, ClientError>) {
         let status = node.report(expires).await;
         if let Ok(report) = &status {
             self.learn(&node, report);
@@ -381,7 +381,7 @@ impl Nodes {
         });
         let rw = rw.or(upstream);
         // Prefer attached ROs: a detached one cannot serve strong reads.
-        let is_connected = |status: &NodeReport| status.upstream.as_ref().is_some_and(|rw| rw.connected);
+        let is_connected = |status: &NodeStatus| status.upstream.as_ref().is_some_and(|rw| rw.connected);
         let connected = of_role(Role::Ro).filter(|(_, status)| is_connected(status));
         let mut ros: Vec<_> = connected.collect();
         if ros.is_empty() {
@@ -389,7 +389,7 @@ impl Nodes {
         }
         // A non-voter keeps the member list of its last handshake, so it still names members that were removed since.
         let defers_to_rw =
-            |status: &NodeReport| !status.keeps_log && is_connected(status) && status.epoch == rw_epoch;
+            |status: &NodeStatus| !status.keeps_log && is_connected(status) && status.epoch == rw_epoch;
         let informed = statuses().filter(|(_, status)| !defers_to_rw(status));
         let mentioned: HashSet<&str> = informed.flat_map(|(_, status)| mentioned_by(status)).collect();
         let stays = |node: &Arc<Node>, is_up: bool| {
@@ -464,7 +464,7 @@ impl Nodes {
 }
 
 /// Whether both reports come from one node.
-fn is_same_node(one: &Result<NodeReport, ClientError>, other: &Result<NodeReport, ClientError>) -> bool {
+fn is_same_node(one: &Result<NodeStatus, ClientError>, other: &Result<NodeStatus, ClientError>) -> bool {
     let Ok(one) = one else { return false };
     let Ok(other) = other else { return false };
     one.cluster_id == other.cluster_id

@@ -11,8 +11,8 @@ use headwater_protocol::limits::SCAN_BYTES_MAX;
 use headwater_protocol::order::Obeyed;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::{Reflects, Response};
-use headwater_protocol::status::NodeReport;
-use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, ShardName, v2};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{CommitMode, Consistency, Entry, Lsn, Seqno, ShardName};
 
 use self::message::Message;
 
@@ -73,7 +73,7 @@ pub struct Truncated {
 /// A request and the parser of its response, which returns `None` for a response that does not fit the request.
 pub(crate) struct Operation<T, R: Message = Request> {
     pub(crate) request: R,
-    pub(crate) parse: fn(R::Response) -> Option<T>,
+    pub(crate) parse: fn(Response) -> Option<T>,
 }
 
 pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Head> {
@@ -104,10 +104,10 @@ pub(crate) fn scan_up_to(
     }
 }
 
-pub(crate) fn tail(shard: &ShardName, limit: u32, consistency: Consistency) -> Operation<Scan, v2::Request> {
+pub(crate) fn tail(shard: &ShardName, limit: u32, consistency: Consistency) -> Operation<Scan> {
     Operation {
-        request: v2::Request::Tail { shard: shard.clone(), limit, bytes_max: SCAN_BYTES_MAX, consistency },
-        parse: |response| Request::response(response).and_then(scanned),
+        request: Request::Tail { shard: shard.clone(), limit, bytes_max: SCAN_BYTES_MAX, consistency },
+        parse: scanned,
     }
 }
 
@@ -169,11 +169,11 @@ pub(crate) fn truncate(shard: &ShardName, cut: Seqno, commit: Option<CommitMode>
     }
 }
 
-pub(crate) fn status() -> Operation<NodeReport> {
+pub(crate) fn status() -> Operation<NodeStatus> {
     Operation {
         request: Request::Status,
         parse: |response| match response {
-            Response::Status(json) => NodeReport::from_json(&json).ok(),
+            Response::Status(json) => NodeStatus::from_json(&json).ok(),
             _ => None,
         },
     }

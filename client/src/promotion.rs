@@ -13,7 +13,7 @@ use crate::{Client, ClientError, member_address, no_route};
 pub use command::run_promotion;
 pub use control_plane::ControlPlane;
 pub use error::PromotionError;
-pub use report::{Promoted, PromotionReport};
+pub use report::Promoted;
 
 /// Which node to promote, and at what risk. If several flags are set, `in_order` applies first, then `force`.
 #[derive(Clone, Debug, Default)]
@@ -48,14 +48,6 @@ impl Client {
     /// If the target cannot take over after the RW has stepped down, the previous RW is promoted again and the
     /// result is [`PromotionError::Unfinished`]. It also takes its role back if this future is dropped.
     pub async fn promote(&self, promotion: &Promotion) -> Result<Promoted, PromotionError> {
-        Ok(self.promote_with_report(promotion).await?.promoted)
-    }
-
-    /// Like [`Client::promote`], with the complete result.
-    pub async fn promote_with_report(
-        &self,
-        promotion: &Promotion,
-    ) -> Result<PromotionReport, PromotionError> {
         let mut result = run_promotion(self, &promotion.request()).await;
         // The target may be another spelling of a member's address. Resolving it first would delay every promotion.
         if let (Err(PromotionError::NoSuchNode(_)), Some(target)) = (&result, &promotion.to) {
@@ -90,12 +82,17 @@ impl Client {
             | PromotionError::Client(ClientError::NoRw { .. }) => None,
             _ => return None,
         };
-        let reports = self.reports().await;
+        let reports = self.status().await;
         let mut members = reports.iter().flat_map(|(_, report)| report).flat_map(|node| &node.members.nodes);
         let is_member = |target: &String| {
             members.any(|member| [&member.name, &member.address, &member.node.to_string()].contains(&target))
         };
         target.is_none_or(is_member).then(|| no_route::error(&reports))?
+    }
+
+    /// The same as [`Client::promote`].
+    pub async fn promote_with_report(&self, promotion: &Promotion) -> Result<Promoted, PromotionError> {
+        self.promote(promotion).await
     }
 }
 

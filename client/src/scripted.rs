@@ -9,13 +9,12 @@ use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, Outgoing};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
-use headwater_protocol::status::{NodeStatus, Positions, ReplicaStatus, Role, UpstreamStatus};
+use headwater_protocol::status::{NodeStatus, ReplicaStatus, Role, UpstreamStatus};
 use headwater_protocol::{Entry, Epoch, Lsn, Seqno, Served, ShardName};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
-use uuid::Uuid;
 
 use crate::{Client, Options};
 
@@ -269,36 +268,12 @@ pub(crate) fn rw(ros: &[&Node]) -> NodeStatus {
 /// The status of an RO that knows no RW.
 pub(crate) fn ro() -> NodeStatus {
     NodeStatus {
-        node: Uuid::nil(),
         role: Role::Ro,
         name: "node".into(),
-        address: String::new(),
-        doors: Default::default(),
         cluster: "test".into(),
-        cluster_id: None,
-        version: String::new(),
-        uptime_s: 0,
         epoch: Epoch::new(1),
-        positions: Positions::default(),
-        shards: 0,
-        entries: 0,
-        data_bytes: 0,
-        connections: 0,
-        served: Default::default(),
-        timed_out: 0,
-        strong_reads: 0,
-        fetches: 0,
-        errors: Default::default(),
-        timings: Default::default(),
-        ring_bytes: 0,
-        disk_full: false,
-        fsync_off: false,
-        pledged: Epoch::NONE,
         keeps_log: true,
-        members: Default::default(),
-        commit: None,
-        replicas: Vec::new(),
-        upstream: None,
+        ..NodeStatus::default()
     }
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_protocol::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
-use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName, formats, v2};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::{Consistency, Entry, Epoch, Error, Lsn, Seqno, ShardInfo, ShardName};
 use tokio::time::{Instant, timeout_at};
 
 use crate::prefix_watch::states::reuses_name;
@@ -115,11 +117,11 @@ impl SnapshotReader {
         client.nodes().pin().admit(address, watched.cluster_id)?;
         let scans = Connection::open_as(client.identity(), address, deadline).await?;
         scans.bounds(&[], Consistency::Strong, deadline).await?;
-        let scanned = scans.report(deadline).await?;
+        let scanned = scans.status(deadline).await?;
         if scanned.node != watched.node {
             return Err(states.malformed("two connections to this address reached different nodes"));
         }
-        states.send_watch(v2::Request::WatchPrefix { prefix: prefix.into() }).await?;
+        states.send_watch(Request::WatchPrefix { prefix: prefix.into() }).await?;
         let mut reader = SnapshotReader {
             scans,
             states,
@@ -132,9 +134,7 @@ impl SnapshotReader {
             avoided: Vec::new(),
         };
         let snapshot = reader.advance().await?;
-        if scanned.log_format >= Some(formats::EPOCH_IDS) {
-            reader.expired_deletion = reader.scans.report(deadline).await?.expired_deletion;
-        }
+        reader.expired_deletion = reader.scans.status(deadline).await?.expired_deletion;
         Ok((reader, snapshot))
     }
 
@@ -158,8 +158,8 @@ impl SnapshotReader {
         let head_size = |state: &ShardInfo| state.head_data.as_ref().map_or(0, Bytes::len);
         loop {
             match self.receive().await? {
-                v2::Response::Heads { .. } => is_drained = true,
-                v2::Response::Changed { shards: states, more, lsn } => {
+                Response::Heads { .. } => is_drained = true,
+                Response::Changed { shards: states, more, lsn } => {
                     complete_at = (!more).then_some(lsn);
                     since_complete = if more { since_complete + states.len() } else { 0 };
                     for mut state in states {
@@ -214,11 +214,11 @@ impl SnapshotReader {
         };
         // T6: a later entry can have the seqno of one in the snapshot. Earlier ones show that it is the same shard.
         let is_later = page.metas.first().copied().flatten().is_some_and(|meta| meta.lsn > self.lsn);
-        let is_other = is_later && self.scans.report(self.deadline).await?.expired_deletion > Some(self.lsn);
+        let is_other = is_later && self.scans.status(self.deadline).await?.expired_deletion > Some(self.lsn);
         Ok(page.result.entries.into_iter().filter(|entry| entry.seqno <= last && !is_other).collect())
     }
 
-    async fn receive(&mut self) -> Result<v2::Response, ClientError> {
+    async fn receive(&mut self) -> Result<Response, ClientError> {
         let expires = expiry(self.deadline);
         while let Ok(received) = timeout_at(expires, self.states.receive()).await {
             if let Received::Response(response) = received? {

@@ -46,8 +46,6 @@ const KEPT_BYTES: usize = 256 << 10;
 pub(crate) struct Opened {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
-    /// The negotiated protocol version.
-    pub(crate) version: u16,
     /// An estimate, from the handshake.
     pub(crate) round_trip: Duration,
 }
@@ -71,7 +69,7 @@ pub(crate) async fn open(
         negotiate(Reporting { socket, progress: Some(progress) }, address, CLIENT, identity).await
     };
     let mut watchdog = Watchdog::new(step_timeout, expiry(step_timeout.saturating_mul(STEPS_MAX)));
-    let (stream, version) = watchdog.guard(address, steps, set_up).await?.map_err(|error| match error {
+    let stream = watchdog.guard(address, steps, set_up).await?.map_err(|error| match error {
         HandshakeError::Io(error) => ClientError::Unreachable { address: address.into(), why: error.to_string() },
         HandshakeError::NotAdmitted(why) => ClientError::NotAdmitted { address: address.into(), why },
         HandshakeError::Stranger(_) => ClientError::NotHeadwater {
@@ -82,7 +80,7 @@ pub(crate) async fn open(
             let why = format!(
                 "supports protocol {theirs}, but this client supports {VERSIONS}; upgrade the older one"
             );
-            ClientError::NotHeadwater { address: address.into(), why }
+            ClientError::OtherVersion { address: address.into(), why }
         }
     })?;
     let (reader, writer) = match stream {
@@ -96,7 +94,7 @@ pub(crate) async fn open(
             (Reader::Encrypted(reader), Writer::Encrypted(writer.into()))
         }
     };
-    Ok(Opened { reader, writer, version, round_trip: watchdog.slowest_step() })
+    Ok(Opened { reader, writer, round_trip: watchdog.slowest_step() })
 }
 
 type Encrypted = Box<TlsStream<Reporting>>;

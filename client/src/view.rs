@@ -97,7 +97,7 @@ impl<S> Clone for View<S> {
 
 impl Client {
     /// Keeps `state` current with the changes under a prefix, and returns once it has caught up with a node. It needs
-    /// log format 3, and access to the whole prefix.
+    /// access to the whole prefix.
     pub async fn open_view<S: ViewState>(&self, prefix: &str, state: S) -> Result<View<S>, ViewError> {
         self.open_view_with(prefix, state, None).await
     }

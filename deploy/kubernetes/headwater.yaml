@@ -104,7 +104,7 @@ spec:
       containers:
         - name: node
           # Build it with deploy/container/Containerfile, and prefix the name of your registry.
-          image: headwater:0.1.3
+          image: headwater:0.2.0
           env:
             - name: POD_NAMESPACE
               valueFrom:
@@ -195,7 +195,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: headwater}
       containers:
         - name: node
-          image: headwater:0.1.3
+          image: headwater:0.2.0
           env:
             - name: POD_NAMESPACE
               valueFrom:

@@ -335,8 +335,8 @@ tests:
       - { series: 'headwater_problem{namespace="a", instance="n", problem="replica-uncounted"}', values: 1x20 }
       - { series: 'headwater_lag_seconds{namespace="a", instance="n"}', values: 20x20 }
       - { series: 'headwater_upstream_connected{namespace="a", instance="n"}', values: 1x20 }
-      - { series: 'headwater_position_bytes{namespace="a", instance="n", position="visible"}', values: 1e12x20 }
-      - { series: 'headwater_position_bytes{namespace="a", instance="n", position="archived"}', values: 8x20 }
+      - { series: 'headwater_offset_bytes{namespace="a", instance="n", position="visible"}', values: 1e12x20 }
+      - { series: 'headwater_offset_bytes{namespace="a", instance="n", position="archived"}', values: 8x20 }
       - { series: 'headwater_commit_replicas{namespace="b", instance="n"}', values: 1x20 }
       - { series: 'headwater_replica_counts{namespace="b", instance="n", replica="x"}', values: 1x20 }
       - { series: 'headwater_problem{namespace="b", instance="n", problem="replica-uncounted"}', values: 0x20 }

@@ -3,8 +3,8 @@
 # Test them with `promtool test rules *.test.yml`.
 #
 # The name of a job that scrapes nodes must start with `headwater`. A node is identified by (job, namespace, instance), and a
-# cluster by (job, namespace, cluster, cluster_id). `namespace` is optional. Older versions export no `cluster_id`, and
-# neither does an RO that has never attached.
+# cluster by (job, namespace, cluster, cluster_id). `namespace` is optional. An RO that has never attached exports no
+# `cluster_id`.
 groups:
   - name: headwater
     rules:
@@ -492,13 +492,10 @@ groups:
           description: Every commit waits for a flush. Measure the disk with `headwater doctor --data-dir DIR`.
           runbook: docs/operations/runbooks.md#repair-a-disk
 
-      # Older versions export only LSNs, whose difference includes the gaps between epochs.
       - alert: HeadwaterArchiveBehind
         expr: >-
-          (
-            headwater_offset_bytes{position="visible"} - ignoring (position) headwater_offset_bytes{position="archived"}
-            or headwater_position_bytes{position="visible"} - ignoring (position) headwater_position_bytes{position="archived"}
-          ) > 256 * 1024 * 1024
+          headwater_offset_bytes{position="visible"} - ignoring (position) headwater_offset_bytes{position="archived"}
+          > 256 * 1024 * 1024
         for: 10m
         labels: { severity: ticket }
         annotations:

@@ -217,13 +217,11 @@ pub trait Link: Send + Sync {
     /// the doorbells ring when another call can make progress. Only a multiplexed tcp link keeps anything back.
     ///
     /// Errors: [`LinkError::Closed`], also once the peer has accepted nothing for the link's timeout.
-    #[doc(hidden)]
     fn flush(&self) -> Result<bool, LinkError> {
         Ok(true)
     }
 
     /// Lets a tcp link's socket hold only about this many bytes that it has not yet sent. Later posts wait behind them.
-    #[doc(hidden)]
     fn limit_unsent_bytes(&self, _bytes: u32) {}
 
     /// Whether the link has finished reading the source of this transfer and of all earlier ones. Only verbs

@@ -43,6 +43,7 @@ use headwater_archive::Archive;
 use headwater_attach::{AttachError, Peer};
 use headwater_node::config::Switch;
 use headwater_node::{HealthProbe, Host, Server, ServerError};
+use headwater_protocol::formats::Formats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::Hello;
 use headwater_protocol::{Epoch, Lsn};
@@ -195,6 +196,7 @@ fn follower_task(
         cluster_id: None,
         keeps_log: state.is_voter,
         pledged: Epoch::NONE,
+        formats: Formats::own(node),
     };
     let peer = Peer {
         rw: config.rw.clone().unwrap_or_default(),

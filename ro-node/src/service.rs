@@ -13,12 +13,11 @@ use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Lookup, Operation, Origin, Reply, Service,
     SyncBarrier, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
-use headwater_protocol::order::AdminCommand;
+use headwater_protocol::order::Order;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::replication::{Refusal, ToRo, is_unknown_address, send};
 use headwater_protocol::status::{
-    Doors, HealthStatus, NodeReport, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role,
-    UpstreamStatus,
+    Doors, HealthStatus, NodeStatus, Positions, ReadLeaseState, ReadLeaseStatus, Role, UpstreamStatus,
 };
 use headwater_protocol::{Consistency, Epoch, Error, Lsn};
 use headwater_replica::PrefixBarrier;
@@ -184,13 +183,18 @@ impl Ro {
     }
 
     fn command(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
-        let order = match (serde_json::from_slice(json), serde_json::from_slice(json)) {
-            (Ok(order), _) => order,
-            (_, Ok(AdminCommand::ShareClock { record })) => {
+        let order = match serde_json::from_slice(json) {
+            Ok(Order::ShareClock { record }) => {
                 return Handled::Later(crate::clock::store(self.state.dir.clone(), record).boxed());
             }
-            (_, Ok(_)) => return self.not_writable().into(),
-            (Err(error), _) => {
+            Ok(
+                Order::ConfirmClock
+                | Order::SetCommitMode { .. }
+                | Order::AcknowledgeLoss { .. }
+                | Order::Erase,
+            ) => return self.not_writable().into(),
+            Ok(order) => order,
+            Err(error) => {
                 return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
                     "invalid control command: {error}"
                 ))));
@@ -283,6 +287,7 @@ impl Ro {
                     .map_or(visible.since(applied), |history| history.bytes_between(applied, visible)),
                 lag_ms: health.staleness_ms,
             }),
+            ..NodeStatus::default()
         };
         if let Some(upstream) = status.upstream.as_mut().filter(|upstream| upstream.is_caught_up()) {
             upstream.lag_ms = Some(0);
@@ -294,18 +299,18 @@ impl Ro {
             (lease.state, lease.remaining_ms) =
                 upstream.map_or((ReadLeaseState::Waiting, 0), |upstream| upstream.read_lease_status());
         }
-        let mut report = NodeReport::from(status);
+        let mut report = status;
         report.set_offsets(&history.unwrap_or_default());
         report.read_lease = Some(lease);
-        report.health = Some(health);
+        report.health = health;
         report.expired_deletion = state.log.expired("").deletion.get().map(|meta| meta.lsn);
-        report.log_format = Some(state.log.format());
+        report.log_format = state.log.format();
         report.erasure = state.storage.erasure(state.dir.as_deref());
         report.history = state.storage.status();
         report.memory =
             state.memory.status(state.log.memory_bytes(), state.too_small.load(Ordering::Relaxed));
-        let failover = report.failover.insert(state.failover_status());
-        failover.recovered_ms_ago = Some(self.recovered.elapsed().as_millis() as u64);
+        report.failover = state.failover_status();
+        report.failover.recovered_ms_ago = Some(self.recovered.elapsed().as_millis() as u64);
         match report.to_json() {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),

@@ -12,10 +12,9 @@ use headwater_failover::quorum::Quorum;
 use headwater_node::memory::Memory;
 use headwater_node::{Counters, Stop, Timer};
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::rdma_fallback::RdmaFallback;
-use headwater_protocol::replication::{Members, ReplicationPosition};
+use headwater_protocol::replication::{MemberList, Members, ReplicationPosition};
 use headwater_protocol::status::{Absence, FailoverStatus, LogPosition};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use headwater_replica::{Contact, Positions, ReplicaState, SeedAddresses, Upstream};
@@ -40,7 +39,7 @@ pub(crate) struct State {
     pub(crate) dir: Option<Arc<DataDir>>,
     pub(crate) storage: Storage,
     pub(crate) recent: Arc<RecentLog>,
-    /// F20. Earlier versions treat a non-voter as an RO without a log.
+    /// F20.
     pub(crate) is_voter: bool,
     pub(crate) commit_setting: Option<CommitMode>,
     pub(crate) control: Control,
@@ -165,23 +164,23 @@ impl State {
 
     /// Persists `members` if it is newer than the stored list. The follower finds the next RW through it (E5), and a
     /// promotion derives its quorum from it (E4).
-    pub(crate) fn learn_members(&self, members: WithFormats<Members>) -> Result<(), FileError> {
+    pub(crate) fn learn_members(&self, members: MemberList) -> Result<(), FileError> {
         Contact::of(&self.replica).note();
         let _writing = self.members_write.lock();
-        let (version, known) = (members.value.version(), self.seeds.lock().members().version());
-        // The same list may have come without its extensions, with a checkpoint or a promotion. This node may also have
+        let (version, known) = (members.members.version(), self.seeds.lock().members().version());
+        // The same list may have come without its formats and annotations, with a checkpoint or a promotion. This node may also have
         // discarded its addresses (F24).
         let is_incomplete =
-            |stored: WithFormats<Members>| is_same_list(&stored.value, &members.value) && stored != members;
+            |stored: MemberList| is_same_list(&stored.members, &members.members) && stored != members;
         if version <= known && !(version == known && is_incomplete(self.stored_members())) {
             return Ok(());
         }
         // On disk first: a list that this node has reported must survive a restart.
         if let Some(dir) = &self.dir {
-            dir.set_members_with_formats(&members)?;
+            dir.set_member_list(&members)?;
         }
         *self.annotations.lock() = members.annotations;
-        self.seeds.lock().learn(members.value);
+        self.seeds.lock().learn(members.members);
         Ok(())
     }
 
@@ -196,29 +195,26 @@ impl State {
         let _writing = self.members_write.lock();
         let known = self.seeds.lock().members().clone();
         let stored = self.stored_members();
-        let mut next = stored.with(if members.version() > known.version() { members } else { known });
+        let members = if members.version() > known.version() { members } else { known };
+        let mut next = MemberList { members, ..stored.clone() };
         next.annotations.merge(annotations);
         if next != stored {
-            dir.set_members_with_formats(&next)?;
+            dir.set_member_list(&next)?;
             *self.annotations.lock() = next.annotations;
-            self.seeds.lock().learn(next.value);
+            self.seeds.lock().learn(next.members);
         }
         Ok(())
     }
 
     /// Empty without a data directory.
-    pub(crate) fn stored_members(&self) -> WithFormats<Members> {
-        self.dir.as_ref().and_then(|dir| dir.members_with_formats().ok()).unwrap_or_default()
+    pub(crate) fn stored_members(&self) -> MemberList {
+        self.dir.as_ref().and_then(|dir| dir.member_list().ok()).unwrap_or_default()
     }
 
     /// Persists an RW's default commit mode and member list, in the order that a crash in between allows (F21).
-    pub(crate) fn learn_quorum(
-        &self,
-        commit: CommitMode,
-        members: WithFormats<Members>,
-    ) -> Result<(), FileError> {
+    pub(crate) fn learn_quorum(&self, commit: CommitMode, members: MemberList) -> Result<(), FileError> {
         Contact::of(&self.replica).note();
-        if stores_list_first(self.link_info.lock().commit, commit, &members.value) {
+        if stores_list_first(self.link_info.lock().commit, commit, &members.members) {
             self.learn_members(members).and_then(|()| self.learn_commit(commit))
         } else {
             self.learn_commit(commit).and_then(|()| self.learn_members(members))

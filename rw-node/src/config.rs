@@ -7,10 +7,10 @@ use headwater_node::config::{
     ConfigError, Settings, Switch, declare_settings, duration_or_off, off_or_within, require, show_duration,
     show_duration_or_off, within,
 };
+use headwater_protocol::CommitMode;
 use headwater_protocol::election::ElectionMethod;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
-use headwater_protocol::{CommitMode, formats};
 use headwater_settings::de;
 use headwater_timestamp::Layout;
 use serde::{Deserialize, Serialize};
@@ -29,17 +29,6 @@ declare_settings! {
             section: (Storage, 20),
             placeholder: "SIZE",
             help: "Size of log segment files, fixed at bootstrap: a power of two from 64KiB to 1GiB",
-        },
-        pub(crate) log_format_max: u32 {
-            default: formats::NEWEST,
-            parse: "de::number",
-            check: |format| {
-                within(*format, formats::FIRST..=formats::NEWEST, format!("1 to {}", formats::NEWEST))
-            },
-            section: (Storage, 30),
-            placeholder: "1|2|3|4",
-            help: "Newest format to which this node raises the stored log as the RW; lower it so that older \
-                   releases can join a new cluster",
         },
         pub(crate) retention_every: Option<Duration> {
             default: Some(Duration::from_secs(5)),

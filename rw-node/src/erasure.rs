@@ -5,8 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use headwater_protocol::receipt::producer::RECEIPTS_KEPT;
-use headwater_protocol::receipt::shard_of_receipt;
+use headwater_protocol::receipt::producer::{RECEIPTS_KEPT, shard_of_receipt};
 use headwater_protocol::status::ErasureStatus;
 use headwater_protocol::text::Name;
 use headwater_protocol::{Lsn, Seqno, ShardName};

@@ -133,6 +133,9 @@ pub enum RwError {
     /// Shared memory cannot be allocated.
     #[error("cannot allocate shared memory: {0}")]
     Memory(#[from] headwater_rdma::RegionError),
+    /// The log does not accept the record of the current format.
+    #[error("cannot raise the log format: {0}")]
+    Format(headwater_protocol::Error),
     /// A system call failed.
     #[error("{doing}: {source}")]
     Io {
@@ -176,7 +179,7 @@ pub fn serve_epoch(
     let log = initial.log.clone();
     let timekeeper = Timekeeper::open(&initial);
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
-    let needs_format = initial_format::prepare(&initial, config.log_format_max).map_err(OpenError::from)?;
+    let is_bootstrap = initial.end.lsn == Lsn::ZERO;
     let WritePath { wal, committer, regions } = open_write_path(host, config, initial, options)?;
     let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
     // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
@@ -187,9 +190,7 @@ pub fn serve_epoch(
     let storage = Storage::of(&log);
     storage.set_budget(host, &dir);
     let flusher = start_flusher(&wal, &committer)?;
-    if let Some(format) = needs_format {
-        host.control().block_on(initial_format::write(&committer, format));
-    }
+    host.control().block_on(initial_format::write(&committer, is_bootstrap)).map_err(RwError::Format)?;
     let archiver = archive.clone().map(|archive| new_archiver(host, archive, &committer, &storage));
     let keep_bytes = host.common.log_keep_bytes.as_u64();
     let role =
@@ -269,7 +270,6 @@ fn open_write_path(
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max(config));
     let writer = Arc::new(writer.with_memory(host.memory().clone()));
-    writer.gate.limit(config.log_format_max);
     let committer =
         Arc::new(new_committer(config, &wal, &log, &writer, &table_region).continuing(previous_end));
     Ok(WritePath { wal, committer, regions: Regions { table: table_region, log: log_region } })
@@ -348,9 +348,7 @@ fn open_members(
     let before = dir.commit()?;
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
     let replicas = committer.replicas.clone();
-    let gate = committer.writer.gate.clone();
-    let mut members =
-        Members::open(dir.clone(), own, wal.history(), replicas, gate, needed.into(), is_same_mode)?;
+    let mut members = Members::open(dir.clone(), own, wal.history(), replicas, needed.into(), is_same_mode)?;
     members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
     let permit = grant_permit(config.election_method, wal.epoch(), config.commit);
     let annotate = |annotations: &mut Annotations| {
@@ -440,6 +438,10 @@ fn welcome(host: &Host, config: &Config, wal: &Wal, shm_socket: Option<&Path>) -
         verbs: Vec::new(),
         no_verbs: String::new(),
         shm_socket: shm_socket.map(absolute),
+        fabric: None,
+        standby: true,
+        formats: Default::default(),
+        annotations: Default::default(),
     })
 }
 

@@ -19,7 +19,7 @@ use headwater_protocol::commit::Outcome;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::SILENT_LEASES;
 use headwater_protocol::replication::layers::Lineage;
-use headwater_protocol::status::{Doors, FailoverStatus, NodeReport, NodeStatus, Positions, Role, Tolerance};
+use headwater_protocol::status::{Doors, FailoverStatus, NodeStatus, Positions, Role, Tolerance};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::feed::WalSource;
@@ -202,11 +202,11 @@ impl Rw {
         report.embedded = Some(self.committer.replicas.embedded.status(history, visible, holders));
         report.set_offsets(history);
         report.tolerance = Some(self.tolerance());
-        let annotations = self.attacher.members.list_with_formats().annotations;
+        let annotations = self.attacher.members.member_list().annotations;
         report.write_losses.clone_from(&annotations.losses);
-        report.failover.get_or_insert_default().annotations = annotations;
+        report.failover.annotations = annotations;
         report.expired_deletion = self.committer.log.expired("").deletion.get().map(|meta| meta.lsn);
-        report.log_format = Some(self.committer.log.format());
+        report.log_format = self.committer.log.format();
         report.erasure = self.storage.erasure(Some(self.wal.dir()));
         if let Some(erasure) = &mut report.erasure {
             erasure.archive_pending =
@@ -228,7 +228,7 @@ impl Rw {
             tolerance.writes = tolerance.writes.min(etcd.tolerance());
             tolerance.failover = tolerance.failover.min(etcd.tolerance());
         }
-        report.health = Some(health);
+        report.health = health;
         match report.to_json() {
             Ok(json) => Reply::Status(json.into()),
             Err(error) => Reply::Error(Error::InvalidArgument(format!("cannot encode the status: {error}"))),
@@ -236,7 +236,7 @@ impl Rw {
     }
 
     /// The status without `archive` and `health`, which failover decisions do not need.
-    pub(crate) fn report(&self) -> NodeReport {
+    pub(crate) fn report(&self) -> NodeStatus {
         let pledged = self.handover.lock().map_or(self.wal.epoch(), |attempt| attempt.epoch);
         let (committer, welcome) = (&self.committer, &self.attacher.welcome);
         let visible = committer.visible().get();
@@ -262,12 +262,6 @@ impl Rw {
             shards: committer.log.shard_count(),
             entries: committer.log.entries(),
             data_bytes: committer.log.data_bytes(),
-            connections: 0,
-            served: Default::default(),
-            timed_out: 0,
-            strong_reads: 0,
-            fetches: 0,
-            errors: Default::default(),
             timings: committer.stages.timings(),
             ring_bytes: self.wal.ring().bytes(),
             disk_full: self.wal.disk_full(),
@@ -279,12 +273,11 @@ impl Rw {
             replicas: committer
                 .replicas
                 .status(self.wal.history(), visible, |node| self.attacher.members.uncounted(node)),
-            upstream: None,
+            read_lease_grants: Some(committer.read_leases().status()),
+            failover: FailoverStatus::of_log(self.wal.history(), visible, self.wal.appended()),
+            ..NodeStatus::default()
         };
         self.counters.report(&mut status);
-        let mut report = NodeReport::from(status);
-        report.read_lease_grants = Some(committer.read_leases().status());
-        report.failover = Some(FailoverStatus::of_log(self.wal.history(), visible, self.wal.appended()));
-        report
+        status
     }
 }

@@ -9,7 +9,8 @@ use bytes::BytesMut;
 use headwater_embedded::{ClientError, OpenError, Options, ReadLeaseState, Replica, ReplicaOptions};
 use headwater_harness::application::ApplicationStatus;
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, Outgoing, opening};
-use headwater_protocol::v2::{Request, RequestFrame, Response};
+use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::response::Response;
 use headwater_protocol::{Error, request, response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -43,7 +44,9 @@ async fn serve(mut stream: TcpStream, replica: Replica) -> io::Result<()> {
         while let Some(frame) = frame::split(&mut input, 1 << 20).map_err(io::Error::other)? {
             let frame = RequestFrame::decode(frame.kind, frame.id, frame.body).map_err(io::Error::other)?;
             let response = respond(&replica, frame.request).await.unwrap_or_else(|error| match error {
-                ClientError::Refused(error) => error.into(),
+                ClientError::Refused(error) | ClientError::ShardDeleted { refusal: error, .. } => {
+                    error.into()
+                }
                 error if error.is_transient() => Error::Overloaded(error.to_string()).into(),
                 // The workload's clients panic on this error, which fails the test.
                 error => Error::InvalidArgument(error.to_string()).into(),
@@ -62,11 +65,11 @@ async fn respond(replica: &Replica, request: Request) -> Result<Response, Client
         reflects,
     };
     Ok(match request {
-        Request::V1(request::Request::Head { shard, consistency }) => {
+        request::Request::Head { shard, consistency } => {
             let head = replica.head(&shard, consistency).await?;
             response::Response::Head { entry: head.entry, reflects: head.reflects }.into()
         }
-        Request::V1(request::Request::Scan { shard, from, limit, consistency, .. }) => {
+        request::Request::Scan { shard, from, limit, consistency, .. } => {
             scanned(replica.scan(&shard, from, limit, consistency).await?).into()
         }
         Request::Tail { shard, limit, consistency, .. } => {
@@ -84,7 +87,7 @@ async fn respond(replica: &Replica, request: Request) -> Result<Response, Client
             };
             Response::List { shards: list.shards, more: list.more, reflects: list.reflects }
         }
-        Request::V1(request::Request::Status) => {
+        request::Request::Status => {
             let (status, mut sent) = (replica.status(), ApplicationStatus::default());
             (sent.local_reads, sent.remote_reads) = (status.local_reads, status.remote_reads);
             (sent.holds_lease, sent.problem) = (status.read_lease == ReadLeaseState::Held, status.problem);

@@ -22,4 +22,4 @@ pub mod application;
 pub mod reordering;
 pub mod kit;
 
-pub use headwater_harness::{cluster, history, load, promotion, proxy, small_disk, snapshot};
+pub use headwater_harness::{cluster, history, load, old_log, promotion, proxy, small_disk, snapshot};

@@ -168,8 +168,3 @@ pub fn inspect(path: &Path) -> Result<(Metadata, Info), OpenError> {
 pub fn layers_end(path: &Path) -> Result<Lsn, OpenError> {
     Ok(layout::Opened::open(path)?.layers_end.unwrap_or_default())
 }
-
-/// The log format of a checkpoint.
-pub(crate) fn format(path: &Path) -> Result<u32, OpenError> {
-    Ok(layout::Opened::open(path)?.format.number())
-}

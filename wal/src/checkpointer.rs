@@ -124,7 +124,6 @@ impl Job for Checkpointing {
 
     fn round(&mut self, _: u32) -> Outcome<Failure> {
         self.dir.replenish_reserve();
-        self.dir.flush_state_copy();
         let done = self.do_what_is_due();
         if self.stop.is_stopped() {
             return Outcome::Ended;

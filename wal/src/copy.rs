@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::formats::FIRST;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_sync::atomic::{AtomicU64, Ordering};
 use headwater_sync::thread::{self, JoinHandle};
@@ -236,10 +235,6 @@ impl Writer {
         let Chunk { at, words, last, .. } = chunk;
         let until = at.advance(size_of_val(&words[..]) as u64);
         debug_assert!(self.end <= *at && until == last.lsn, "{} {at} {until}", self.end);
-        if chunk.format > FIRST {
-            let raise = || self.dir.raise_format(chunk.format);
-            retry(self.dir.health(), &self.should_abort, FileError::is_out_of_resources, raise)?;
-        }
         let mut at = *at;
         let mut words = &words[..];
         if chunk.ring_bytes > 0 {

@@ -6,7 +6,7 @@
 //! | `lock` | locked by the process that has the directory open |
 //! | `node` | the node id, generated when the directory was empty, and the log format (`node_file.rs`) |
 //! | `state-a`, `state-b` | that id and format, the promise, the member list, the commit mode, the doubt and the absence (`data_dir/small_files.rs`) |
-//! | `pledge`, `members`, `commit`, `doubt`, `doubt-limit`, `restored-commit`, `state.creating` | the same, up to log format 3 |
+//! | `pledge`, `members`, `commit`, `doubt`, `doubt-limit`, `restored-commit`, `state.creating` | the same in log formats 1 to 3, until the directory is opened (`data_dir/migrate.rs`) |
 //! | `<from LSN>.checkpoint` | a checkpoint (`checkpoint.rs`) |
 //! | `<from LSN>.damaged` | a quarantined checkpoint |
 //! | `<from LSN>.partial` | a checkpoint being downloaded from another node |
@@ -28,11 +28,10 @@ mod budget;
 mod clock_file;
 pub(crate) mod doubt;
 mod erasure;
+mod migrate;
 pub(crate) mod moved;
-mod node_id;
 pub(crate) mod read_only;
 mod reuse;
-mod separate;
 mod small_files;
 mod state;
 pub(crate) mod stored_mode;
@@ -43,9 +42,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::{MemberList, Members};
 use headwater_protocol::{CommitMode, Epoch, Lsn};
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
@@ -62,7 +60,7 @@ use crate::dir_watch::{self, DirWatch};
 use crate::error::{FileError, OpenError};
 use crate::health::DiskHealth;
 use crate::layers;
-use crate::node_file::{NODE, NodeFile};
+use crate::node_file::NodeFile;
 use crate::recover::Doubt;
 use crate::reserve::{self, Reserve};
 use crate::segment::{
@@ -78,7 +76,7 @@ const ORIGIN_FILE: &str = "log.origin";
 pub struct DataDir {
     path: PathBuf,
     /// Changes only under `changing_node`.
-    node: Mutex<NodeFile>,
+    node: Mutex<Uuid>,
     locked: Instant,
     /// Held while the file `node` is written, so that readers of `node` do not wait for the disk. Lock it first.
     changing_node: Mutex<()>,
@@ -126,7 +124,7 @@ impl DataDir {
         for target in files_with(path, &[MOVING])? {
             move_log(path, &files, &target)?;
         }
-        let node = Mutex::new(NodeFile::read_or_create(path, &files)?);
+        let node = Mutex::new(files.node());
         let dir = DataDir {
             path: path.to_owned(),
             node,
@@ -165,34 +163,16 @@ impl DataDir {
 
     /// The node id. An epoch's start records it for the epoch's RW.
     pub fn node(&self) -> Uuid {
-        self.node.lock().id
-    }
-
-    /// The log format that a program must read to open this directory.
-    pub fn format(&self) -> u32 {
-        self.node.lock().format
-    }
-
-    /// Durably bars programs that do not read `format`. Call it before the first such record is written here.
-    pub fn raise_format(&self, format: u32) -> Result<(), FileError> {
-        if self.format() < format {
-            self.change_node_file(|node| node.format = node.format.max(format))?;
-        }
-        Ok(())
-    }
-
-    fn change_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<NodeFile, FileError> {
-        let _changing = self.changing_node.lock();
-        let mut node = *self.node.lock();
-        change(&mut node);
-        self.files.write(NODE, node.encode())?;
-        *self.node.lock() = node;
-        Ok(node)
+        *self.node.lock()
     }
 
     /// Gives the node a new id, durably, and keeps its files: it may lack what was acknowledged under the old one (F3).
     pub fn renew_node_id(&self) -> Result<Uuid, FileError> {
-        Ok(self.change_node_file(|node| node.id = Uuid::new_v4())?.id)
+        let _changing = self.changing_node.lock();
+        let id = Uuid::new_v4();
+        self.files.set_node(id)?;
+        *self.node.lock() = id;
+        Ok(id)
     }
 
     /// When the directory was locked. No earlier process has used it since.
@@ -216,12 +196,12 @@ impl DataDir {
     }
 
     /// The member list and the log formats that were stored with it.
-    pub fn members_with_formats(&self) -> Result<WithFormats<Members>, OpenError> {
+    pub fn member_list(&self) -> Result<MemberList, OpenError> {
         self.read_json(MEMBERS)
     }
 
     /// Persists the member list and its members' log formats.
-    pub fn set_members_with_formats(&self, members: &WithFormats<Members>) -> Result<(), FileError> {
+    pub fn set_member_list(&self, members: &MemberList) -> Result<(), FileError> {
         self.write_json(MEMBERS, members)
     }
 
@@ -239,9 +219,9 @@ impl DataDir {
 
     /// Makes the stored commit mode override the nodes' settings, without a new revision of the member list.
     pub fn pin_commit(&self) -> Result<(), OpenError> {
-        let mut members = self.members_with_formats()?;
+        let mut members = self.member_list()?;
         members.annotations.commit_pinned = true;
-        Ok(self.set_members_with_formats(&members)?)
+        Ok(self.set_member_list(&members)?)
     }
 
     /// The commit mode from which this node derives promotion quorums.
@@ -309,13 +289,6 @@ impl DataDir {
         }
     }
 
-    /// Makes the second copy of the small files durable.
-    pub(crate) fn flush_state_copy(&self) {
-        if self.is_in_place() {
-            self.files.flush_copy();
-        }
-    }
-
     /// Verifies the node's state on the disk, and repairs it from memory (F19).
     pub(crate) fn scrub_state(&self) -> Result<(), FileError> {
         if self.is_in_place() {
@@ -349,8 +322,8 @@ impl DataDir {
     /// resynchronize and an operator can inspect the files (E1). Returns the subdirectory, or `None` if there
     /// was nothing to move.
     ///
-    /// The node gets a new id, because it lacks the records that others expect under the old one (E4). From log format 4
-    /// on, a node with other members keeps its id if `why` is `damaged`, and [doubts](DataDir::doubt) its log instead.
+    /// The node gets a new id, because it lacks the records that others expect under the old one (E4). A node
+    /// with other members keeps its id if `why` is `damaged`, and [doubts](DataDir::doubt) its log instead.
     ///
     /// An interrupted move is completed when the directory is next opened, because the remainder would be a
     /// corrupt log.
@@ -361,7 +334,7 @@ impl DataDir {
         let free = |n: &u32| !self.path.join(format!("{why}-{n}")).exists();
         let number = (1..u32::MAX).find(free).unwrap_or(u32::MAX);
         let target = self.path.join(format!("{why}-{number}.{MOVING}"));
-        if why == DAMAGED && self.files.has_state() {
+        if why == DAMAGED {
             self.raise_doubt(Epoch::NONE, Doubt::unlimited("it is corrupt"))?;
         }
         fs::create_dir(&target).map_err(FileError::of("create", &target))?;
@@ -369,7 +342,7 @@ impl DataDir {
         let _changing = self.changing_node.lock();
         let mut node = self.node.lock();
         let target = move_log(&self.path, &self.files, &target)?;
-        *node = NodeFile::read_or_create(&self.path, &self.files)?;
+        *node = self.files.node();
         *self.checkpoint_request.lock() = Lsn::ZERO;
         Ok(Some(target))
     }
@@ -401,10 +374,9 @@ fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, Op
     if NodeFile::read(target)?.is_none() {
         files.copy_node_to(target)?;
     }
-    // This resets the log format while the log is still here. That is safe after a crash, because every release
-    // completes an interrupted move before it reads the log.
-    let id = files.node()?.filter(|_| keeps_id(files, target)).map_or_else(Uuid::new_v4, |node| node.id);
-    files.write(NODE, NodeFile::new(id).encode())?;
+    if !keeps_id(files, target) {
+        files.set_node(Uuid::new_v4())?;
+    }
     for file in files_of_log(dir)? {
         let name = file.file_name().unwrap_or_default();
         fs::rename(&file, target.join(name)).map_err(FileError::of("quarantine", &file))?;
@@ -417,11 +389,11 @@ fn move_log(dir: &Path, files: &SmallFiles, target: &Path) -> Result<PathBuf, Op
 }
 
 /// F3. Whether the node keeps its id when its log moves to `target`. Its promise then still counts, and no member list has
-/// to change. That needs log format 4, because the nodes of earlier releases would ignore its doubt.
+/// to change.
 fn keeps_id(files: &SmallFiles, target: &Path) -> bool {
     let why = target.file_name().and_then(|name| Some(name.to_str()?.rsplit_once('-')?.0));
     let doubt = files.read(DOUBT).and_then(|json| serde_json::from_str::<Epoch>(&json).ok());
-    why == Some(DAMAGED) && files.has_state() && doubt.is_some()
+    why == Some(DAMAGED) && doubt.is_some()
 }
 
 /// Extension of a quarantine directory that is not complete yet.
@@ -474,9 +446,9 @@ mod tests {
             let quarantine = dir.join("diverged-1");
             fs::create_dir(quarantine.with_extension(MOVING)).unwrap();
             if moved > 0 {
-                fs::write(quarantine.with_extension(MOVING).join(NODE), NodeFile::new(node).encode())
+                fs::write(quarantine.with_extension(MOVING).join("node"), NodeFile::new(node).encode())
                     .unwrap();
-                SmallFiles::open(dir).unwrap().write(NODE, NodeFile::new(Uuid::new_v4()).encode()).unwrap();
+                SmallFiles::open(dir).unwrap().set_node(Uuid::new_v4()).unwrap();
             }
             for file in &files[..moved] {
                 fs::rename(dir.join(file), quarantine.with_extension(MOVING).join(file)).unwrap();

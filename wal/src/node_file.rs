@@ -1,7 +1,7 @@
-//! The file `node`: a line with the node id and, after format 1, a line such as `log format 2`.
+//! The file `node`: a line with the node id, and a line such as `log format 4`. Format 1 has only the id.
 //!
-//! Version 0.1.0 would cut a record of an unknown kind as a torn tail. It reads this file before any other, and
-//! exits if it holds more than an id.
+//! Every release reads this file before the log, and exits if it does not know the format. It would otherwise cut a record
+//! of an unknown kind as a torn tail.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -23,7 +23,7 @@ pub(crate) struct NodeFile {
 
 impl NodeFile {
     pub(crate) fn new(id: Uuid) -> NodeFile {
-        NodeFile { id, format: FIRST }
+        NodeFile { id, format: NEWEST }
     }
 
     pub(crate) fn read(dir: &Path) -> Result<Option<NodeFile>, OpenError> {
@@ -47,15 +47,12 @@ impl NodeFile {
         let text = text.trim_ascii();
         match text.split_once(FORMAT_PREFIX) {
             Some((id, format)) => Some(NodeFile { id: id.parse().ok()?, format: format.parse().ok()? }),
-            None => text.parse().ok().map(NodeFile::new),
+            None => text.parse().ok().map(|id| NodeFile { id, format: FIRST }),
         }
     }
 
     pub(crate) fn encode(self) -> String {
-        match self {
-            NodeFile { id, format: FIRST } => format!("{id}\n"),
-            NodeFile { id, format } => format!("{id}{FORMAT_PREFIX}{format}\n"),
-        }
+        format!("{}{FORMAT_PREFIX}{}\n", self.id, self.format)
     }
 }
 
@@ -68,21 +65,6 @@ pub(crate) fn read_node_id(dir: &Path) -> Result<Option<Uuid>, OpenError> {
 mod tests {
     use super::*;
     use crate::DataDir;
-
-    #[test]
-    fn the_format_survives_a_new_id_and_moves_with_a_quarantined_log() {
-        let files = tempfile::tempdir().unwrap();
-        let dir = DataDir::open(files.path()).unwrap();
-        dir.raise_format(NEWEST).unwrap();
-        let id = dir.renew_node_id().unwrap();
-        drop(dir);
-        let dir = DataDir::open(files.path()).unwrap();
-        assert_eq!((dir.node(), dir.format()), (id, NEWEST));
-
-        fs::write(files.path().join("0.wal"), "").unwrap();
-        let quarantine = dir.quarantine("diverged").unwrap().unwrap();
-        assert_eq!((NodeFile::read(&quarantine).unwrap().unwrap().format, dir.format()), (NEWEST, FIRST));
-    }
 
     #[test]
     fn a_later_format_is_refused() {

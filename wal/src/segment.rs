@@ -39,12 +39,10 @@ use rustix::io::Errno;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cow;
-use crate::dir_watch;
 use crate::durable::{flush_all, flush_data};
 use crate::error::{FileError, OpenError};
 use crate::record::WORD_BYTES;
-use crate::sentinel;
+use crate::{cow, dir_watch, sentinel};
 pub(crate) use writer::SegmentWriter;
 
 const MAGIC: [u8; 8] = *b"HEADWAL\0";
@@ -414,7 +412,7 @@ pub(crate) fn remove_if_exists(path: &Path) -> Result<(), FileError> {
 
 /// Extension of a file until it is complete.
 pub(crate) const TEMP_EXTENSION: &str = "creating";
-/// Not a temporary file, although earlier releases must take it for one: see `data_dir/small_files.rs`.
+/// The copy of the small files in log formats 1 to 3 (`data_dir/migrate.rs`). Despite its extension, it is not temporary.
 pub(crate) const STATE_COPY: &str = "state.creating";
 pub(crate) const SEGMENT_EXTENSION: &str = "wal";
 

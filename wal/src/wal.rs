@@ -146,7 +146,6 @@ impl LogState {
         first_word: usize,
         ring_bytes: u64,
     ) -> Result<(Arc<Wal>, Appender), OpenError> {
-        // The format record precedes the epoch, so no release that takes the id for a lease can open or receive it.
         let id = (self.log.format() >= formats::EPOCH_IDS)
             .then(|| NonZeroU32::new(Uuid::new_v4().as_fields().0).unwrap_or(NonZeroU32::MIN));
         let ring = (ring_words, first_word, ring_bytes);

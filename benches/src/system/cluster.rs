@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use headwater_harness::cluster::{Member, Node, find_program, free_port};
 use headwater_protocol::Lsn;
-use headwater_protocol::status::{NodeReport, ReadLeaseState};
+use headwater_protocol::status::{NodeStatus, ReadLeaseState};
 use tempfile::TempDir;
 
 use super::{Dirs, Failure, Route};
@@ -31,10 +31,6 @@ pub struct Headwater {
     needs_lease: bool,
     _dirs: [TempDir; 2],
 }
-
-// The released type has these traits. A panic cannot leave the route's stop signal inconsistent.
-impl std::panic::UnwindSafe for Headwater {}
-impl std::panic::RefUnwindSafe for Headwater {}
 
 impl Headwater {
     /// Configures the nodes, which [`Headwater::launch`] starts. `programs` is as for [`program`].
@@ -131,15 +127,15 @@ impl Headwater {
     }
 
     /// Whether the RO with this status should hold a read lease, but does not.
-    pub fn lacks_lease(&self, report: &NodeReport) -> bool {
+    pub fn lacks_lease(&self, report: &NodeStatus) -> bool {
         self.needs_lease && report.read_lease.as_ref().is_none_or(|lease| lease.state != ReadLeaseState::Held)
     }
 
     /// The first RO's status, once it holds the lease that it requests. Fails if it has left the route.
-    pub async fn ready_ro(&self) -> Result<NodeReport, Failure> {
+    pub async fn ready_ro(&self) -> Result<NodeStatus, Failure> {
         let began = Instant::now();
         while began.elapsed() < LEASE_TIMEOUT {
-            let report = self.node(1).report().await;
+            let report = self.node(1).status().await;
             match &report.upstream {
                 Some(rw) if rw.connected && rw.address != self.route.address() => {
                     return Err(format!("the RO bypasses the delay: it follows {}", rw.address));

@@ -114,15 +114,18 @@ fn client_exception(py: Python<'_>, error: &ClientError) -> PyErr {
     match error {
         _ if error.kind() == ErrorKind::Indeterminate => UnknownOutcomeError::new_err(message),
         _ if error.is_history_changed() => HistoryChangedError::new_err(message),
-        _ if error.is_upgrade_needed() => HeadwaterError::new_err(message),
         _ if error.is_transient() => UnavailableError::new_err(message),
         Refused(Error::NotWritable { .. }) => UnavailableError::new_err(message),
         Refused(Error::UnknownShard) => ShardNotFoundError::new_err(message),
         Refused(Error::NotEmpty { head }) => with!(py, ShardExistsError::new_err(message), head = head.get()),
         Refused(Error::Denied(_)) | NotAdmitted { .. } => AccessError::new_err(message),
-        Refused(Error::InvalidArgument(_) | Error::CutAboveHead { .. }) | InvalidArgument(_) => {
-            invalid(message)
-        }
+        Refused(
+            Error::InvalidArgument(_)
+            | Error::OperationFailed { .. }
+            | Error::IdReused(_)
+            | Error::CutAboveHead { .. },
+        )
+        | InvalidArgument(_) => invalid(message),
         _ => HeadwaterError::new_err(message),
     }
 }

@@ -172,7 +172,7 @@ def test_a_projection_runner_outlives_an_outage(tmp_path, is_processing):
 
 
 # In log format 4, a client may notice a frozen RW before it sends the write, so a frozen RO holds the write instead.
-@pytest.mark.parametrize(("node", "flag"), [(0, "--log-format-max=3"), (1, "--commit=flushed:1")], ids=["rw", "ro"])
+@pytest.mark.parametrize(("node", "flag"), [(0, "--commit=local"), (1, "--commit=flushed:1")], ids=["rw", "ro"])
 def test_a_write_that_waits_for_a_frozen_node(tmp_path, node, flag):
     with Cluster(tmp_path, flag, replicas=1) as cluster:
         patient, hasty = with_short_timeout(cluster, "a", 30), with_short_timeout(cluster, "b", 0.1)

@@ -133,9 +133,7 @@ def cancel(_, client):
 
 @pytest.mark.parametrize("abandon", [time_out, interrupt, cancel])
 def test_an_abandoned_write_is_unknown_and_the_client_recovers(tmp_path, abandon):
-    # In log format 4, a client that has stalled for a second would notice the frozen RW before it sends the write.
-    flags = ["--log-format-max", "3"] if abandon is time_out else []
-    with Cluster(tmp_path, *flags, replicas=0) as cluster, hw.Client.connect(cluster.nodes, timeout=60) as client:
+    with Cluster(tmp_path, replicas=0) as cluster, hw.Client.connect(cluster.nodes, timeout=60) as client:
         async_client = asyncio.run(hw.AsyncClient.connect(cluster.nodes, timeout=60))
         client.append("log", b"")
         asyncio.run(async_client.append("log", b""))

@@ -1,4 +1,4 @@
-//! The [`Client`] writes that are atomic commits. They need protocol version 2.
+//! The [`Client`] writes that are atomic commits.
 
 use crate::operation::commit as operation;
 use crate::{Client, ClientError, Commit, Outcome, ShardName, Truncated};

@@ -1,7 +1,6 @@
 //! Idempotent appends. A producer's shard holds one receipt per append, at the append's sequence number.
 
 use bytes::Bytes;
-use headwater_protocol::Error;
 use headwater_protocol::receipt::producer::{self, ProducerAppend};
 use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::Action;
@@ -39,8 +38,7 @@ impl Client {
     ///   the number until a call succeeds.
     /// - A repetition also waits for this client's [commit mode](Client::with_commit). A failover that loses
     ///   the entry loses its receipt too.
-    /// - The entry and its receipt together must fit the RW's `entry_bytes_max`, and every member must
-    ///   support atomic commits.
+    /// - The entry and its receipt together must fit the RW's `entry_bytes_max`.
     /// - The user needs permission for the producer's name. Keep that name outside watched prefixes, where
     ///   its truncation can cause gaps. Delete a producer only when it is retired.
     /// - A retention policy that covers the producer can remove all receipts but the last.
@@ -80,12 +78,6 @@ impl Client {
         self.reject_request_id("append_once")?;
         ProducerAppend::new(producer, sequence, shard, &[]).map_err(ClientError::InvalidArgument)?;
         let client = self.with_id(Some(RequestId::Producer { shard: producer.clone(), sequence }));
-        client.add_entry(shard, Action::Append(data)).await.map_err(|error| match error {
-            // The same variant whether the RW or, for an older RW, this client has checked the sequence number.
-            ClientError::Refused(Error::InvalidArgument(why)) if producer::is_misuse(&why) => {
-                ClientError::InvalidArgument(why)
-            }
-            error => error,
-        })
+        client.add_entry(shard, Action::Append(data)).await
     }
 }

@@ -1,11 +1,9 @@
 //! Sets, lists and removes retention policies.
 
-use bytes::BytesMut;
-use headwater_protocol::response::Reflects;
-use headwater_protocol::v2::{self, Request, Response};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::{Reflects, Response};
 
 use crate::operation::Operation;
-use crate::operation::message::Message;
 use crate::session::ReadResult;
 use crate::{Client, ClientError, Consistency, Lsn, Outcome, RetentionPolicy};
 
@@ -30,7 +28,7 @@ impl Client {
     /// entries** beyond its limits, in the background. Once this returns, the previous policy removes nothing more,
     /// unless a failover loses this write.
     ///
-    /// It needs the role `admin`, access to the prefix and log format 3. It is safe to repeat.
+    /// It needs the role `admin` and access to the prefix. It is safe to repeat.
     pub async fn set_retention(&self, policy: &RetentionPolicy) -> Result<bool, ClientError> {
         self.change_retention(policy, false).await.map(has_effect)
     }
@@ -59,7 +57,7 @@ impl Client {
     /// The policies whose prefixes overlap the user's.
     pub async fn retention(&self, consistency: Consistency) -> Result<Retention, ClientError> {
         let list = |consistency| Operation {
-            request: RetentionRequest(Request::Retention { consistency }),
+            request: Request::WithMeta(Box::new(Request::Retention { consistency })),
             parse: |response| match response {
                 Response::Retention { policies, reflects } => Some(Retention { policies, reflects }),
                 _ => None,
@@ -73,46 +71,12 @@ fn has_effect(outcome: Outcome) -> bool {
     matches!(outcome, Outcome::Committed { effects, .. } if !effects.is_empty())
 }
 
-fn change(request: Request) -> Operation<Outcome, Request> {
+fn change(request: Request) -> Operation<Outcome> {
     Operation {
         request,
         parse: |response| match response {
             Response::Commit(outcome @ Outcome::Committed { .. }) => Some(outcome),
             _ => None,
         },
-    }
-}
-
-/// A request that is sent only to nodes with protocol version 3.
-struct RetentionRequest(Request);
-
-impl Message for RetentionRequest {
-    type Response = Response;
-
-    const VERSION: u16 = v2::META_VERSION;
-
-    fn is_write(&self) -> bool {
-        self.0.is_write()
-    }
-
-    fn bytes(&self) -> usize {
-        self.0.bytes()
-    }
-
-    fn check(&self) -> Result<(), ClientError> {
-        self.0.check()
-    }
-
-    fn encode(self, version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
-        let request = if version >= v2::IDS_VERSION { Request::WithMeta(self.0.into()) } else { self.0 };
-        request.encode(version, id, deadline_ms, out);
-    }
-
-    fn response(response: Response) -> Option<Response> {
-        Some(response)
-    }
-
-    fn reflected(response: &Response) -> Option<Lsn> {
-        Request::reflected(response)
     }
 }

@@ -1,4 +1,4 @@
-//! The [`Client`] reads of several shards' bounds and heads. They need protocol version 2.
+//! The [`Client`] reads of several shards' bounds and heads.
 
 use crate::operation::shard_info as operation;
 use crate::{Client, ClientError, Consistency, Heads, List, ShardName};

@@ -1,12 +1,10 @@
 //! The [`Client`] writes whose seqno the RW chooses.
 
 use bytes::Bytes;
-use headwater_protocol::request_id::RequestId;
 use headwater_protocol::shard_write::{Action, ShardWrite};
-use headwater_protocol::v2::IDS_VERSION;
 
 use crate::operation::commit as operation;
-use crate::{Appended, Client, ClientError, Effect, ErrorKind, Lsn, Outcome, Seqno, ShardName};
+use crate::{Appended, Client, ClientError, Effect, Lsn, Outcome, Seqno, ShardName};
 
 impl Client {
     /// Adds an entry after the head, or at 0 in a new shard. Returns its seqno and the end LSN of its record.
@@ -43,22 +41,6 @@ impl Client {
     /// Returns the outcome, and whether it is that of an earlier attempt with the caller's id.
     #[doc(hidden)]
     pub async fn write_shard(&self, write: &ShardWrite) -> Result<(Outcome, bool), ClientError> {
-        let expires = self.expiry();
-        let is_producer = matches!(self.request_id.as_deref(), Some(RequestId::Producer { .. }));
-        let has_fallback = is_producer || self.request_id.is_none();
-        match self.write_or_repeat(operation::write_shard(write, self.commit), expires).await {
-            Err(error) if error.is_old_protocol() && has_fallback => {
-                self.write_to_old_rw(write, expires).await
-            }
-            // The RW's successor may be older, and a producer's append is safe to repeat there too.
-            Err(unknown)
-                if is_producer
-                    && unknown.kind() == ErrorKind::Indeterminate
-                    && self.rw_version() < IDS_VERSION =>
-            {
-                self.write_to_old_rw(write, expires).await.or(Err(unknown))
-            }
-            result => result,
-        }
+        self.write_or_repeat(operation::write_shard(write, self.commit), self.expiry()).await
     }
 }

@@ -392,7 +392,7 @@ async fn status_lists_each_node_once_while_the_rw_is_down() {
 
 #[tokio::test]
 async fn a_write_past_the_memory_quota_is_not_retried() {
-    let full = |_, _: &Request| Reply::Respond(Response::Error(Error::memory_quota("test")));
+    let full = |_, _: &Request| Reply::Respond(Response::Error(Error::MemoryQuota("test".into())));
     let primary = Node::start(rw(&[]), full).await;
     let error =
         connect(&[&primary], LONG).await.compare_and_set(&shard(), None, Bytes::new()).await.unwrap_err();

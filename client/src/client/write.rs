@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use headwater_protocol::receipt::FORMAT_3_STEPS_MAX;
+use headwater_protocol::request::Request;
 use headwater_protocol::request_id::RequestId;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::response::Response;
 use headwater_protocol::{Error, ErrorKind};
 use tokio::time::Instant;
 
@@ -21,29 +21,29 @@ const RW_POLL_MAX: Duration = Duration::from_millis(150);
 
 impl Client {
     /// Executes a write at most once, and retries it also after an unknown outcome.
-    pub(crate) async fn write_once<T, R: Message + Into<Request>>(
+    pub(crate) async fn write_once<T>(
         &self,
-        operation: Operation<T, R>,
+        operation: Operation<T>,
         expires: Instant,
     ) -> Result<T, ClientError> {
         Ok(self.write_or_repeat(operation, expires).await?.0)
     }
 
     /// Like [`Client::write_once`]. Also returns whether an earlier attempt with the caller's id had the result.
-    pub(crate) async fn write_or_repeat<T, R: Message + Into<Request>>(
+    pub(crate) async fn write_or_repeat<T>(
         &self,
-        Operation { request, parse }: Operation<T, R>,
+        Operation { request, parse }: Operation<T>,
         expires: Instant,
     ) -> Result<(T, bool), ClientError> {
         let in_flight_write = request.is_write();
-        let (response, repeated) = match self.send_attempts(request.into(), expires).await? {
+        let (response, repeated) = match self.send_attempts(request, expires).await? {
             Response::Recorded { repeated, response } => (*response, repeated && self.request_id.is_some()),
             plain => (plain, false),
         };
         if let Some(error) = response.error() {
             return Err(error.clone().into());
         }
-        Ok((R::response(response).and_then(parse).ok_or_else(|| self.mismatched(in_flight_write))?, repeated))
+        Ok((parse(response).ok_or_else(|| self.mismatched(in_flight_write))?, repeated))
     }
 
     /// Sends attempts with one request id until one has a result.
@@ -60,7 +60,7 @@ impl Client {
                 Err(error) => error,
             };
             let may_retry = match &error {
-                ClientError::Refused(refusal) if refusal.is_id_expired() => return Err(error),
+                ClientError::Refused(Error::IdExpired) => return Err(error),
                 // A new RW has no ROs at first.
                 ClientError::Refused(Error::TooFewReplicas { .. }) => unknown.is_some(),
                 error => error.kind() == ErrorKind::Indeterminate && call.retry(),
@@ -86,10 +86,6 @@ impl Client {
         match &self.request_id {
             _ if !request.is_write() => None,
             Some(id) => Some(RequestId::clone(id)),
-            // Every embedded replica of version 0.1.1 would have to copy the state again.
-            None if matches!(request, Request::Commit { commit, .. } if commit.operations.len() > FORMAT_3_STEPS_MAX) => {
-                None
-            }
             // A write that is bound to one RW cannot be retried on its successor.
             None => self.epoch.is_none().then(|| self.nodes.generate_id()),
         }
@@ -119,7 +115,7 @@ impl Client {
         expires: Instant,
     ) -> Result<T, ClientError> {
         let mut retries = Retries::until(expires);
-        let (mut hint_followed, mut rw_confirmed) = (false, false);
+        let mut hint_followed = false;
         let mut previous_error = None;
         // An RW that failed recently may be superseded. Check first, because a write may time out there.
         if let Some(failed_at) = self.nodes.route().and_then(|route| route.node.failed_at()) {
@@ -129,8 +125,6 @@ impl Client {
         loop {
             let began = Instant::now();
             let mut operation = operation();
-            // The fallback's requests find out whether an old node is still the RW.
-            rw_confirmed |= operation.request.has_fallback();
             let route = self.nodes.route();
             let is_forwarded = route.as_ref().is_some_and(|route| route.is_forwarded);
             if is_forwarded {
@@ -166,8 +160,6 @@ impl Client {
                     self.nodes.follow_hint(rw);
                     continue;
                 }
-                // The node is too old for this request, but may no longer be the RW. Survey and retry once.
-                error if error.is_old_protocol() && !rw_confirmed => rw_confirmed = true,
                 error if !is_write_retryable(error) => return Err(error.clone()),
                 _ => {}
             }
@@ -194,9 +186,11 @@ impl Client {
 fn is_write_retryable(error: &ClientError) -> bool {
     match error {
         // These last until an operator acts, so the caller should know at once.
-        ClientError::Refused(Error::DiskFull | Error::TooFewReplicas { .. }) => false,
-        error if error.is_memory_quota() || error.is_old_protocol() => false,
-        ClientError::Refused(Error::NotWritable { .. }) | ClientError::NotHeadwater { .. } => true,
+        ClientError::Refused(Error::DiskFull | Error::MemoryQuota(_) | Error::TooFewReplicas { .. }) => false,
+        ClientError::Refused(Error::NotWritable { .. })
+        | ClientError::NotHeadwater { .. }
+        | ClientError::OtherVersion { .. }
+        | ClientError::OtherCluster { .. } => true,
         error => error.is_transient() && error.kind() == ErrorKind::Determinate,
     }
 }

@@ -1,4 +1,4 @@
-//! The [`Connection`] reads of several shards' bounds and heads. They need protocol version 2.
+//! The [`Connection`] reads of several shards' bounds and heads.
 
 use std::time::Duration;
 

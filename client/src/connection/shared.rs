@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use headwater_protocol::Malformed;
 use headwater_protocol::limits::FRAME_BYTES_MAX;
-use headwater_protocol::v2::Response as AnyResponse;
+use headwater_protocol::response::Response;
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -24,8 +24,6 @@ const BATCHED_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Shared {
     pub(super) address: String,
     pub(super) identity: Identity,
-    /// The negotiated protocol version.
-    pub(super) version: u16,
     pub(super) socket: Writer,
     pub(super) calls: Mutex<Calls>,
     pub(super) outbox: Mutex<Outbox>,
@@ -42,7 +40,7 @@ pub(super) struct Calls {
     last_id: u64,
     /// The number of [`Call`]s that exist.
     open: usize,
-    pub(super) waiting: HashMap<u64, oneshot::Sender<Result<AnyResponse, Malformed>>>,
+    pub(super) waiting: HashMap<u64, oneshot::Sender<Result<Response, Malformed>>>,
     pub(super) lost: Option<String>,
 }
 
@@ -59,7 +57,7 @@ pub(super) struct Call<'a> {
     pub(super) id: u64,
     /// Other callers are likely to send right after this one.
     pub(super) in_burst: bool,
-    pub(super) response: oneshot::Receiver<Result<AnyResponse, Malformed>>,
+    pub(super) response: oneshot::Receiver<Result<Response, Malformed>>,
 }
 
 impl Call<'_> {
@@ -176,7 +174,7 @@ impl Shared {
                 Ok(frame) => frame,
                 Err(why) => return why,
             };
-            let response = AnyResponse::decode(frame.kind, frame.body);
+            let response = Response::decode(frame.kind, frame.body);
             let broken =
                 response.as_ref().err().filter(|malformed| !malformed.is_argument()).map(ToString::to_string);
             // The call may have timed out or been cancelled.

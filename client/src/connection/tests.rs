@@ -2,10 +2,9 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use futures_util::future::join_all;
-use headwater_protocol::frame;
 use headwater_protocol::limits::ENTRY_BYTES_MAX;
 use headwater_protocol::response::Reflects;
-use headwater_protocol::{Error, ErrorKind, Served};
+use headwater_protocol::{Error, ErrorKind, Served, frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::shared::Outbox;
@@ -227,7 +226,7 @@ async fn a_peer_that_is_not_a_node_is_reported() {
         let _ = stream.read_to_end(&mut Vec::new()).await;
     });
     let (newer, text) = error(newer.await, LONG).await;
-    assert!(matches!(newer, ClientError::NotHeadwater { .. }) && text.contains("version 7"), "{text}");
+    assert!(matches!(newer, ClientError::OtherVersion { .. }) && text.contains("version 7"), "{text}");
 
     let silent = Listener::raw(async |mut stream| drop(stream.read_to_end(&mut Vec::new()).await));
     let (silent, text) = error(silent.await, MEDIUM).await;

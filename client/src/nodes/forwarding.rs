@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 
 use super::{Node, Nodes, Reports};
 
@@ -22,19 +22,14 @@ pub(crate) struct Route {
     pub(crate) is_forwarded: bool,
 }
 
-pub(super) fn accepts_forwarding(report: &NodeReport) -> bool {
-    report.health.as_ref().is_some_and(|health| health.forwards_writes)
-}
-
 /// The nodes that should forward writes, given those that responded to a survey.
-pub(super) fn forwarders(responses: &[(&Arc<Node>, &NodeReport)], was_forwarding: bool) -> Vec<Arc<Node>> {
+pub(super) fn forwarders(responses: &[(&Arc<Node>, &NodeStatus)], was_forwarding: bool) -> Vec<Arc<Node>> {
     let reports = Vec::from_iter(responses.iter().map(|(_, report)| *report));
-    let capable = || responses.iter().filter(|(_, report)| accepts_forwarding(report));
-    let attached = capable().filter(|(_, report)| report.follows_unreached_rw(&reports));
+    let attached = responses.iter().filter(|(_, report)| report.follows_unreached_rw(&reports));
     let mut nodes = Vec::from_iter(attached.map(|(node, _)| Arc::clone(node)));
     // During a failover no RO is attached. The next RW is probably unreachable too, and an attempt there takes seconds.
     if nodes.is_empty() && was_forwarding && reports.iter().all(|report| report.role != Role::Rw) {
-        nodes.extend(capable().map(|(node, _)| Arc::clone(node)));
+        nodes.extend(responses.iter().map(|(node, _)| Arc::clone(node)));
     }
     nodes
 }
@@ -57,7 +52,7 @@ impl Nodes {
     /// If a survey found no way to an RW, reconnects to each seed that may be a load balancer. It may then choose a
     /// node that is not silent or cut off.
     pub(super) fn leave_dead_ends(&self, reports: &Reports) {
-        let leads_to_rw = |report: &NodeReport| report.upstream.as_ref().is_none_or(|rw| rw.connected);
+        let leads_to_rw = |report: &NodeStatus| report.upstream.as_ref().is_none_or(|rw| rw.connected);
         if reports.iter().flat_map(|(_, report)| report).any(leads_to_rw) {
             return;
         }

@@ -3,13 +3,13 @@
 //! Invariant: a set-up runs in a task of its own, and ends only if it fails or stalls. A request that stops waiting
 //! leaves it running for the next one, so a set-up may take longer than any single attempt.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use headwater_protocol::forwarding::Hop;
-use headwater_protocol::status::{NodeReport, Role};
-use headwater_protocol::{Epoch, Lsn, formats, v2};
+use headwater_protocol::request::Request;
+use headwater_protocol::status::{NodeStatus, Role};
+use headwater_protocol::{Epoch, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -38,40 +38,11 @@ pub(crate) struct Link {
     identifying: tokio::sync::Mutex<()>,
     /// The estimated round trip: the set-up's slowest step or the fastest status request since, whichever is shorter.
     round_trip: Mutex<Duration>,
-    /// The log format that the node has reported, or 0.
-    log_format: AtomicU32,
-    /// Whether the node has reported that it accepts forwarded requests. Any other would close the connection.
-    forwards_writes: AtomicBool,
     /// An LSN that the node's log has reached, and until when it counts as recent.
     log_end: Mutex<(Lsn, Instant)>,
 }
 
 impl Link {
-    pub(crate) fn address(&self) -> &str {
-        self.connection.address()
-    }
-
-    pub(super) fn log_format(&self) -> u32 {
-        self.log_format.load(Relaxed)
-    }
-
-    /// The newest protocol version whose requests the node executes. A node without a log format runs an application's own
-    /// service, which gets no request of version 4.
-    pub(crate) fn version(&self) -> u16 {
-        let version = self.connection.protocol_version();
-        if self.log_format() == 0 { version.min(v2::META_VERSION) } else { version }
-    }
-
-    /// Whether the node is known to accept request ids.
-    pub(crate) fn logs_receipts(&self) -> bool {
-        self.version() >= v2::IDS_VERSION && self.log_format() >= formats::RECEIPTS
-    }
-
-    /// Whether the node accepts forwarded requests.
-    pub(crate) fn forwards_writes(&self) -> bool {
-        self.version() >= v2::IDS_VERSION && self.forwards_writes.load(Relaxed)
-    }
-
     /// A recent LSN that precedes the record of any write that is sent from now on.
     pub(crate) async fn log_end(
         &self,
@@ -86,7 +57,7 @@ impl Link {
         let left = expires.saturating_duration_since(now);
         let mut log_end = operation::commit::log_end();
         if is_forwarded {
-            log_end.request = v2::Request::Forwarded(Box::new((Hop::ToAnyNode, log_end.request)));
+            log_end.request = Request::Forwarded(Box::new((Hop::ToAnyNode, log_end.request)));
         }
         let (lsn, _) = Box::pin(self.connection.perform_until(log_end, left, successor)).await?;
         *self.log_end.lock() = (lsn, now + LOG_END_AGE_MAX);
@@ -120,13 +91,11 @@ impl Link {
         &self,
         silence: Duration,
         expires: Instant,
-    ) -> Result<NodeReport, ClientError> {
+    ) -> Result<NodeStatus, ClientError> {
         let (began, round_trip) = (Instant::now(), *self.round_trip.lock());
         let timeout = silence.max(2 * round_trip).min(expires.saturating_duration_since(began));
-        let report = self.connection.report(timeout).await?;
+        let report = self.connection.status(timeout).await?;
         *self.round_trip.lock() = round_trip.min(began.elapsed());
-        self.log_format.fetch_max(report.log_format.unwrap_or(0), Relaxed);
-        self.forwards_writes.store(super::forwarding::accepts_forwarding(&report), Relaxed);
         self.observe(report.positions.appended.unwrap_or_default(), began);
         if report.role == Role::Rw {
             self.rw_epoch.get_or_init(|| report.epoch);
@@ -213,11 +182,6 @@ impl Connector {
         }
     }
 
-    /// The link that was opened last, which may be closed.
-    pub(super) fn latest(&self) -> Option<Arc<Link>> {
-        self.latest.lock().as_ref()?.outcome.borrow().clone()?.ok()
-    }
-
     /// Forgets the link if it is older than `age`. It closes when its requests in flight have ended.
     pub(super) fn retire(&self, age: Duration) {
         self.latest.lock().take_if(
@@ -243,8 +207,6 @@ impl Connector {
                     rw_epoch: OnceLock::new(),
                     identifying: Default::default(),
                     round_trip: Mutex::new(round_trip),
-                    log_format: AtomicU32::new(0),
-                    forwards_writes: AtomicBool::new(false),
                     log_end: Mutex::new((Lsn::ZERO, Instant::now())),
                 })
             })));

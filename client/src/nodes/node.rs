@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Epoch, Error, Lsn};
 use headwater_security::Identity;
 use parking_lot::Mutex;
@@ -99,7 +99,7 @@ impl Node {
     /// The node's status, unless it belongs to another cluster than the pinned one.
     ///
     /// Success does not clear an earlier failure: a detached RO reports its status, but serves no strong read.
-    pub(super) async fn report(&self, expires: Instant) -> Result<NodeReport, ClientError> {
+    pub(super) async fn report(&self, expires: Instant) -> Result<NodeStatus, ClientError> {
         let began = Instant::now();
         *self.surveyed_at.lock() = Some(began);
         let result = async {
@@ -110,7 +110,7 @@ impl Node {
     }
 
     /// The node's status, unless it fails or another probe is waiting for it. A failure is not recorded.
-    pub(super) async fn probe(&self) -> Option<NodeReport> {
+    pub(super) async fn probe(&self) -> Option<NodeStatus> {
         let (_probing, expires) = (self.probing.try_lock().ok()?, expiry(Duration::MAX));
         self.link(STATUS_TIMEOUT, expires).await.ok()?.report(STATUS_TIMEOUT, expires).await.ok()
     }
@@ -118,9 +118,9 @@ impl Node {
     fn record_failure(&self, error: &ClientError, began: Instant, expires: Instant) {
         match error {
             // The node is up and is applying backpressure.
-            ClientError::Refused(Error::Overloaded(_) | Error::DiskFull | Error::TooFewReplicas { .. }) => {}
-            // The node is too old for this request, but still serves others.
-            _ if error.is_old_protocol() => {}
+            ClientError::Refused(
+                Error::Overloaded(_) | Error::MemoryQuota(_) | Error::DiskFull | Error::TooFewReplicas { .. },
+            ) => {}
             _ if Instant::now() >= expires && began + COUNTED_TIMEOUT_MIN > expires => {}
             _ if error.is_node_failure() => {
                 debug!(node = self.address, %error, "node failed; backing off");
@@ -163,11 +163,6 @@ impl Node {
         if self.surveyed_at.lock().is_none_or(|at| at.elapsed() > age) {
             self.retire_link(age);
         }
-    }
-
-    /// The protocol version that the node is known to support, if it has reported a log format.
-    pub(crate) fn version(&self) -> Option<u16> {
-        self.connector.latest().filter(|link| link.log_format() > 0).map(|link| link.version())
     }
 
     pub(crate) fn has_failed(&self) -> bool {

@@ -3,14 +3,13 @@
 use std::sync::OnceLock;
 
 use headwater_protocol::replication::is_unknown_address;
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Error, Lsn};
 use parking_lot::Mutex;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::ClientError;
-use crate::error::OTHER_CLUSTER;
 
 /// The cluster id. Once set, it never changes.
 pub(crate) struct ClusterPin {
@@ -25,7 +24,7 @@ pub(crate) struct ClusterPin {
 pub(super) struct Responder<'a> {
     pub(super) address: &'a str,
     pub(super) is_seed: bool,
-    pub(super) report: &'a NodeReport,
+    pub(super) report: &'a NodeStatus,
 }
 
 impl ClusterPin {
@@ -74,8 +73,10 @@ impl ClusterPin {
     pub(crate) fn reject_foreign(&self, address: &str, reported: Option<Uuid>) -> Result<(), ClientError> {
         match (self.id.get(), reported) {
             (Some(pinned), Some(id)) if *pinned != id => {
-                let why = format!("{OTHER_CLUSTER}: its cluster id is {id}, but this client uses {pinned}");
-                Err(ClientError::NotHeadwater { address: address.into(), why })
+                let why = format!(
+                    "belongs to another cluster: its cluster id is {id}, but this client uses {pinned}"
+                );
+                Err(ClientError::OtherCluster { address: address.into(), why })
             }
             _ => Ok(()),
         }
@@ -134,12 +135,12 @@ fn choose(responders: &[Responder<'_>]) -> Result<Option<Uuid>, ClientError> {
             "(cluster id {first}) belongs to another cluster than {}: name the nodes of one cluster only",
             others.join(", ")
         );
-        ClientError::NotHeadwater { address: first_node.address.into(), why }
+        ClientError::OtherCluster { address: first_node.address.into(), why }
     })
 }
 
 /// The addresses of other nodes in a node's status.
-pub(super) fn mentioned_by(status: &NodeReport) -> impl Iterator<Item = &str> {
+pub(super) fn mentioned_by(status: &NodeStatus) -> impl Iterator<Item = &str> {
     let replicas = status.replicas.iter().map(|replica| &replica.address[..]);
     let members = status.members.nodes.iter().map(|member| &member.address[..]);
     replicas

@@ -10,7 +10,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use tokio::time::Instant;
 
 use super::pin::mentioned_by;
@@ -76,7 +76,7 @@ impl Plan {
     }
 
     /// The nodes that need not be asked, given the responses so far.
-    fn skipped<'a>(&'a self, statuses: &[&'a NodeReport], reports: &Reports) -> HashSet<&'a str> {
+    fn skipped<'a>(&'a self, statuses: &[&'a NodeStatus], reports: &Reports) -> HashSet<&'a str> {
         let clusters: HashSet<_> = statuses.iter().filter_map(|status| status.cluster_id).collect();
         if self.scope == Scope::All || clusters.len() > 1 {
             return HashSet::new();
@@ -88,7 +88,7 @@ impl Plan {
 
         let mut readers = self.choice.best(ros.iter().copied());
         let is_other_ro =
-            |status: &&NodeReport| status.role == Role::Ro && !readers.contains(&&status.address[..]);
+            |status: &&NodeStatus| status.role == Role::Ro && !readers.contains(&&status.address[..]);
         if self.is_first && statuses.iter().any(is_other_ro) {
             // The seed was an RO too. A client that makes only a few requests should not pay for a third.
             readers.truncate(1);
@@ -107,17 +107,17 @@ impl Plan {
 }
 
 /// The RW, unless another node knows of a later epoch.
-fn current_rw<'a>(statuses: &[&'a NodeReport]) -> Option<&'a NodeReport> {
+fn current_rw<'a>(statuses: &[&'a NodeStatus]) -> Option<&'a NodeStatus> {
     let latest = statuses.iter().map(|status| status.epoch).max()?;
     statuses.iter().copied().find(|status| status.role == Role::Rw && status.epoch == latest)
 }
 
-fn agrees_with(status: &NodeReport, rw: &NodeReport) -> bool {
+fn agrees_with(status: &NodeStatus, rw: &NodeStatus) -> bool {
     status.epoch == rw.epoch && status.upstream.as_ref().map_or(status.role == Role::Rw, |rw| rw.connected)
 }
 
 /// Whether the node at `address` can become the RW, as far as `status` shows. Without a member list, any RO can.
-fn is_voter(status: &NodeReport, address: &str) -> bool {
+fn is_voter(status: &NodeStatus, address: &str) -> bool {
     (status.role == Role::Rw && status.members.nodes.is_empty())
         || status.members.nodes.iter().any(|member| member.address == address)
         || status.upstream.as_ref().is_some_and(|rw| rw.address == address)
@@ -130,7 +130,7 @@ fn is_voter(status: &NodeReport, address: &str) -> bool {
 pub(super) struct NonVoters(HashMap<String, Option<Instant>>);
 
 impl NonVoters {
-    pub(super) fn update(&mut self, statuses: &[&NodeReport], now: Instant) {
+    pub(super) fn update(&mut self, statuses: &[&NodeStatus], now: Instant) {
         let rw = current_rw(statuses);
         for missing_since in self.0.values_mut() {
             missing_since.get_or_insert(now);

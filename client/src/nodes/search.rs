@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use headwater_protocol::Epoch;
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -48,7 +48,7 @@ impl Topology {
 
 impl Nodes {
     /// Applies one node's status at once. Returns the RW that it follows, if that is a new node.
-    pub(super) fn learn(&self, node: &Arc<Node>, report: &NodeReport) -> Option<Arc<Node>> {
+    pub(super) fn learn(&self, node: &Arc<Node>, report: &NodeStatus) -> Option<Arc<Node>> {
         let (mut topology, epoch) = (self.topology.lock(), report.epoch);
         // Only a complete survey can choose a cluster, or return to an earlier epoch.
         if !self.pin.is(report.cluster_id) || epoch < topology.latest_epoch {

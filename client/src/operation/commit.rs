@@ -1,18 +1,13 @@
 //! The operations whose result is that of an atomic commit.
 
-use bytes::Bytes;
 use headwater_protocol::commit::{Commit, Effect, Outcome};
-use headwater_protocol::response::Response as V1;
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 use headwater_protocol::shard_write::ShardWrite;
-use headwater_protocol::v2::{Request, Response};
-use headwater_protocol::{CommitMode, Error, Lsn, Seqno, ShardName};
+use headwater_protocol::{CommitMode, Lsn, ShardName};
 
-use super::Truncated;
-use super::message::Message;
-use super::shard_info::Heads;
-use crate::ClientError;
-
-type Operation<T> = super::Operation<T, Request>;
+use super::message::reflected;
+use super::{Operation, Truncated};
 
 pub(crate) fn commit(commit: &Commit, mode: Option<CommitMode>) -> Operation<Outcome> {
     Operation {
@@ -29,8 +24,8 @@ pub(crate) fn write_shard(write: &ShardWrite, mode: Option<CommitMode>) -> Opera
         request: Request::WriteShard { write: write.clone(), mode },
         parse: |response| {
             let (effect, lsn) = match response {
-                Response::V1(V1::Committed { seqno, lsn }) => (Effect::Appended(seqno), lsn),
-                Response::V1(V1::Truncated { removed, lsn }) => (Effect::Removed(removed), lsn),
+                Response::Committed { seqno, lsn } => (Effect::Appended(seqno), lsn),
+                Response::Truncated { removed, lsn } => (Effect::Removed(removed), lsn),
                 Response::Commit(conflict @ Outcome::Conflict { .. }) => return Some(conflict),
                 _ => return None,
             };
@@ -40,7 +35,7 @@ pub(crate) fn write_shard(write: &ShardWrite, mode: Option<CommitMode>) -> Opera
 }
 
 pub(crate) fn log_end() -> Operation<Lsn> {
-    Operation { request: Request::LogEnd, parse: |response| Request::reflected(&response) }
+    Operation { request: Request::LogEnd, parse: |response| reflected(&response) }
 }
 
 pub(crate) fn delete(shard: &ShardName, mode: Option<CommitMode>) -> Operation<Truncated> {
@@ -53,39 +48,11 @@ pub(crate) fn delete(shard: &ShardName, mode: Option<CommitMode>) -> Operation<T
     }
 }
 
-pub(crate) fn recreate(
-    shard: &ShardName,
-    seqno: Seqno,
-    data: Bytes,
-    mode: Option<CommitMode>,
-) -> Operation<(Seqno, Lsn)> {
-    Operation {
-        request: Request::Commit { commit: Commit::new().recreate(shard, seqno, data), mode },
-        parse: |response| match only_effect(response)? {
-            (Effect::Appended(seqno), lsn) => Some((seqno, lsn)),
-            _ => None,
-        },
-    }
-}
-
 fn only_effect(response: Response) -> Option<(Effect, Lsn)> {
     match response {
         Response::Commit(Outcome::Committed { lsn, effects }) if effects.len() == 1 => {
             Some((effects[0], lsn))
         }
         _ => None,
-    }
-}
-
-/// The first seqno after the tombstone, given the bounds of that one shard.
-pub(crate) fn after_tombstone(bounds: &Heads) -> Result<Seqno, ClientError> {
-    match bounds.shards.first().and_then(Option::as_ref) {
-        None => Err(Error::UnknownShard.into()),
-        Some(shard) if !shard.deleted => Err(Error::NotEmpty { head: shard.head }.into()),
-        Some(shard) => shard.head.next().ok_or_else(|| {
-            ClientError::InvalidArgument(
-                "the shard was deleted at the largest seqno; use another name".into(),
-            )
-        }),
     }
 }

@@ -1,4 +1,4 @@
-//! A write whose attempts carry a request id, if the RW supports them.
+//! A write whose attempts carry a request id.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::BytesMut;
 use headwater_protocol::Lsn;
 use headwater_protocol::forwarding::{Author, Hop};
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::request_id::{RequestId, WriteAttempt};
-use headwater_protocol::v2::{self, Request, RequestFrame, Response};
 use tokio::time::Instant;
 
 use super::message::Message;
@@ -53,10 +53,6 @@ impl Identified<'_> {
 }
 
 impl Message for Identified<'_> {
-    type Response = Response;
-
-    // `prepare` checks the version that this request needs.
-    const VERSION: u16 = 1;
     const TRACKS_LOG_END: bool = true;
 
     async fn prepare(
@@ -66,25 +62,8 @@ impl Message for Identified<'_> {
         expires: Instant,
     ) -> Result<(), ClientError> {
         self.check()?;
-        // An earlier release gets the plain request: its RO names the RW, and its RW trusts the forwarding node.
-        self.hop.take_if(|_| !link.forwards_writes());
         let Call { id, is_retry, since } = self.call;
-        let is_optional = !is_retry && matches!(id, None | Some(RequestId::Generated(_)));
-        let needed = match self.request {
-            _ if !is_optional => v2::IDS_VERSION,
-            Request::V1(_) => 1,
-            Request::Commit { .. } => v2::VERSION,
-            Request::SetRetention { ref policy, .. } if policy.tombstone_age_ms.is_some() => v2::IDS_VERSION,
-            Request::SetRetention { .. } | Request::RemoveRetention { .. } => v2::META_VERSION,
-            _ => v2::IDS_VERSION,
-        };
-        if link.version() < needed {
-            return Err(ClientError::old_protocol(link.address(), link.version()));
-        }
-        let Some(id) = id.as_ref().filter(|_| !is_optional || link.logs_receipts()) else {
-            since.store(WITHOUT_ID, Relaxed);
-            return Ok(());
-        };
+        let Some(id) = id else { return Ok(()) };
         // I3: `since` precedes every attempt that may have been executed. Only a rollback can lower it.
         let end = link.log_end(self.hop == Some(Hop::ToAnyNode), successor, expires).await?.get();
         let lowest = if *is_retry { end.min(since.load(Relaxed)) } else { end };
@@ -96,10 +75,6 @@ impl Message for Identified<'_> {
 
     fn request_forwarding(&mut self) {
         self.hop = Some(Hop::ToAnyNode);
-    }
-
-    fn has_fallback(&self) -> bool {
-        matches!(self.request, Request::WriteShard { .. })
     }
 
     fn is_write(&self) -> bool {
@@ -115,7 +90,7 @@ impl Message for Identified<'_> {
         self.request.check()
     }
 
-    fn encode(self, _version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+    fn encode(self, id: u64, deadline_ms: u32, out: &mut BytesMut) {
         let frame = RequestFrame::new(id, deadline_ms, self.request);
         match (self.hop, self.attempt) {
             (None, Some(attempt)) => frame.encode_with_id(&attempt, out),
@@ -128,17 +103,5 @@ impl Message for Identified<'_> {
                 RequestFrame::new(id, deadline_ms, Request::Forwarded(Box::new((hop, request)))).encode(out);
             }
         }
-    }
-
-    fn response(response: Response) -> Option<Response> {
-        Some(response)
-    }
-
-    fn reflected(response: &Response) -> Option<Lsn> {
-        Request::reflected(if let Response::Recorded { response, .. } = response {
-            response
-        } else {
-            response
-        })
     }
 }

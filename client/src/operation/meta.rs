@@ -1,22 +1,18 @@
 //! The reads that return entry metadata.
 
-use bytes::BytesMut;
 use headwater_protocol::request::Request;
-use headwater_protocol::v2;
+use headwater_protocol::response::Response;
 
-use super::message::Message;
 use super::shard_info::heads_of;
 use super::{head_of, scanned};
-use crate::{
-    ClientError, Consistency, Entry, EntryMeta, Head, Heads, Lsn, Scan, Seqno, ShardInfo, ShardName,
-};
+use crate::{Consistency, Entry, EntryMeta, Head, Heads, Scan, Seqno, ShardInfo, ShardName};
 
-type Operation<T, R = Request> = super::Operation<WithMeta<T>, MetaRequest<R>>;
+type Operation<T> = super::Operation<WithMeta<T>>;
 
 /// The result of a read, with the LSN and commit time of each entry.
 ///
 /// The `_with_meta` methods of [`Client`](crate::Client) and [`Connection`](crate::Connection) return it. Entries
-/// from before log format 3 have no metadata, so a node of an older release reports none.
+/// from before log format 3 have no metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct WithMeta<T> {
@@ -49,8 +45,8 @@ impl WithMeta<Heads> {
 
 pub(crate) fn head(shard: &ShardName, consistency: Consistency) -> Operation<Head> {
     Operation {
-        request: MetaRequest(super::head(shard, consistency).request),
-        parse: |(response, metas)| Some(WithMeta { result: head_of(response)?, metas }),
+        request: with_meta(super::head(shard, consistency).request),
+        parse: |response| split(response, head_of),
     }
 }
 
@@ -59,58 +55,28 @@ pub(crate) fn scan(shard: &ShardName, from: Seqno, limit: u32, consistency: Cons
 }
 
 pub(crate) fn scan_of(request: Request) -> Operation<Scan> {
+    Operation { request: with_meta(request), parse: |response| split(response, scanned) }
+}
+
+pub(crate) fn tail(shard: &ShardName, limit: u32, consistency: Consistency) -> Operation<Scan> {
     Operation {
-        request: MetaRequest(request),
-        parse: |(response, metas)| Some(WithMeta { result: scanned(response)?, metas }),
+        request: with_meta(super::tail(shard, limit, consistency).request),
+        parse: |response| split(response, scanned),
     }
 }
 
-pub(crate) fn tail(shard: &ShardName, limit: u32, consistency: Consistency) -> Operation<Scan, v2::Request> {
+pub(crate) fn heads(shards: &[ShardName], consistency: Consistency) -> Operation<Heads> {
     Operation {
-        request: MetaRequest(super::tail(shard, limit, consistency).request),
-        parse: |(response, metas)| Some(WithMeta { result: scanned(Request::response(response)?)?, metas }),
+        request: with_meta(super::shard_info::heads(shards, true, consistency).request),
+        parse: |response| split(response, heads_of),
     }
 }
 
-pub(crate) fn heads(shards: &[ShardName], consistency: Consistency) -> Operation<Heads, v2::Request> {
-    Operation {
-        request: MetaRequest(super::shard_info::heads(shards, true, consistency).request),
-        parse: |(response, metas)| Some(WithMeta { result: heads_of(response)?, metas }),
-    }
+fn with_meta(request: Request) -> Request {
+    Request::WithMeta(Box::new(request))
 }
 
-/// A request that also asks for metadata. An older node has none, and receives the plain request.
-pub(crate) struct MetaRequest<R>(pub(crate) R);
-
-impl<R: Message + Into<v2::Request>> Message for MetaRequest<R> {
-    type Response = (R::Response, Vec<Option<EntryMeta>>);
-
-    const VERSION: u16 = R::VERSION;
-
-    fn is_write(&self) -> bool {
-        self.0.is_write()
-    }
-
-    fn bytes(&self) -> usize {
-        self.0.bytes()
-    }
-
-    fn check(&self) -> Result<(), ClientError> {
-        self.0.check()
-    }
-
-    fn encode(self, version: u16, id: u64, deadline_ms: u32, out: &mut BytesMut) {
-        let plain = self.0.into();
-        let request = if version < v2::META_VERSION { plain } else { v2::Request::WithMeta(Box::new(plain)) };
-        request.encode(version, id, deadline_ms, out);
-    }
-
-    fn response(response: v2::Response) -> Option<Self::Response> {
-        let (response, metas) = response.split_meta();
-        Some((R::response(response)?, metas))
-    }
-
-    fn reflected((response, _): &Self::Response) -> Option<Lsn> {
-        R::reflected(response)
-    }
+fn split<T>(response: Response, parse: fn(Response) -> Option<T>) -> Option<WithMeta<T>> {
+    let (response, metas) = response.split_meta();
+    Some(WithMeta { result: parse(response)?, metas })
 }

@@ -1,10 +1,10 @@
 //! The reads of several shards' bounds and heads.
 
-use headwater_protocol::response::Reflects;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::{Consistency, ShardInfo, ShardName};
 
-type Operation<T> = super::Operation<T, Request>;
+use super::Operation;
 
 /// The state of several shards at one LSN.
 #[derive(Clone, PartialEq, Eq, Debug)]

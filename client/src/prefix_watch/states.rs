@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
-use headwater_protocol::status::NodeReport;
-use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName, v2};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, Entry, EntryMeta, Lsn, Seqno, ShardInfo, ShardName};
 
 use super::cursor::checksum;
-use crate::ClientError;
-use crate::operation::{self, meta::MetaRequest};
 use crate::watch::failover::Failover;
 use crate::watch::subscription::{Received, Subscription};
+use crate::{ClientError, operation};
 
 /// The limits of one scan, and of one batch for the consumer.
 pub(super) const PAGE_ENTRIES_MAX: u32 = 1000;
@@ -55,7 +54,7 @@ pub(super) struct StateStream {
     /// The snapshot's LSN, if `buffered` is a complete snapshot.
     complete_at: Option<Lsn>,
     /// The response to the last probe, until it is checked.
-    report: Option<Box<NodeReport>>,
+    report: Option<Box<NodeStatus>>,
 }
 
 impl StateStream {
@@ -81,7 +80,7 @@ impl StateStream {
     }
 
     pub(super) async fn start(&self, prefix: &str) -> Result<(), ClientError> {
-        self.subscription.send_watch(v2::Request::WatchPrefix { prefix: prefix.into() }).await
+        self.subscription.send_watch(Request::WatchPrefix { prefix: prefix.into() }).await
     }
 
     /// Waits for the next snapshot. Fails if the watch must leave the node.
@@ -125,9 +124,9 @@ impl StateStream {
             bytes_max: PAGE_BYTES_MAX,
             consistency: Consistency::AtLeast(lsn),
         };
-        self.subscription.send_call(MetaRequest(scan)).await?;
+        self.subscription.send_call(Request::WithMeta(Box::new(scan))).await?;
         match self.response().await? {
-            (v2::Response::V1(Response::Scan { entries, .. }), metas)
+            (Response::Scan { entries, .. }, metas)
                 if entries.first().is_none_or(|entry| entry.seqno >= first)
                     && entries.is_sorted_by(|one, next| one.seqno.next() == Some(next.seqno)) =>
             {
@@ -142,7 +141,7 @@ impl StateStream {
     }
 
     /// The response to the call in flight.
-    async fn response(&mut self) -> Result<(v2::Response, Vec<Option<EntryMeta>>), ClientError> {
+    async fn response(&mut self) -> Result<(Response, Vec<Option<EntryMeta>>), ClientError> {
         loop {
             let received = self.subscription.receive_owed().await?;
             if let Some(response) = self.absorb(received) {
@@ -152,12 +151,12 @@ impl StateStream {
     }
 
     /// Buffers states and probe results. Returns any other response.
-    fn absorb(&mut self, received: Received) -> Option<(v2::Response, Vec<Option<EntryMeta>>)> {
+    fn absorb(&mut self, received: Received) -> Option<(Response, Vec<Option<EntryMeta>>)> {
         match received {
             Received::Status(report) => self.report = Some(report),
             Received::Response(response) => {
                 let (response, metas) = response.split_meta();
-                let v2::Response::Changed { shards, more, lsn } = response else {
+                let Response::Changed { shards, more, lsn } = response else {
                     return Some((response, metas));
                 };
                 for (mut state, meta) in shards.into_iter().zip(metas) {

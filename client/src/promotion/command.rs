@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::control_plane::ControlPlane;
 use super::error::{Failure, PromotionError};
-use super::report::PromotionReport;
+use super::report::Promoted;
 use super::steps::{Context, Steps};
 use crate::timing::STATUS_TIMEOUT;
 
@@ -40,7 +40,7 @@ struct Command<'a, P> {
 pub async fn run_promotion(
     plane: &impl ControlPlane,
     request: &Request,
-) -> Result<(PromotionReport, String), PromotionError> {
+) -> Result<(Promoted, String), PromotionError> {
     let began = Instant::now();
     let context = Context { plane, request, without_rw_since: began, disrupted: None };
     let mut command = Command { context, found: None };
@@ -68,23 +68,26 @@ pub async fn run_promotion(
 }
 
 impl<P: ControlPlane> Command<'_, P> {
-    async fn attempt(&mut self, id: Uuid) -> Result<(PromotionReport, String), Failure> {
+    async fn attempt(&mut self, id: Uuid) -> Result<(Promoted, String), Failure> {
         let attempt = PromotionAttempt::plan(self.context.request, self.quiet_survey().await?, id)?;
         Steps::new(&mut self.context, attempt).run().await
     }
 
     /// Surveys the cluster until no other attempt seems to be running (F5).
-    async fn quiet_survey(&mut self) -> Result<Survey, Refusal> {
+    async fn quiet_survey(&mut self) -> Result<Survey, Failure> {
         let (mut began, mut promised) = (Instant::now(), Epoch::NONE);
         loop {
-            let survey = Survey::new(self.context.plane.survey().await);
+            let survey = Survey::new(match self.context.request.mode {
+                Mode::Forced => self.context.plane.survey().await,
+                _ => self.context.plane.survey_for_promotion().await.map_err(Failure::Final)?,
+            });
             if survey.promised() > promised {
                 // A new competing attempt has obtained a promise, so restart the grace period.
                 (began, promised) = (Instant::now(), survey.promised());
             }
             self.found = self.found.or(Some(survey.epoch()).filter(|epoch| *epoch != Epoch::NONE));
             let grace = match survey.contention(self.found.unwrap_or_default()) {
-                Contention::Won(winner) => return Err(Refusal::Lost(winner.name.clone())),
+                Contention::Won(winner) => return Err(Refusal::Lost(winner.name.clone()).into()),
                 Contention::Promised => PROMISED_GRACE,
                 Contention::CandidateUnknown => CANDIDATE_GRACE,
                 _ => Duration::ZERO,

@@ -3,16 +3,41 @@
 use std::time::Duration;
 
 use headwater_failover::NodeView;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 
-use crate::{Client, ClientError, Connection, operation};
+use crate::{Client, ClientError, Connection, PromotionError};
 
 /// The requests that a promotion sends. [`Client`] sends them over the network; a node that promotes itself
 /// executes its own directly.
 pub trait ControlPlane: Sync {
+    /// The nodes of the cluster that respond, each once, and the errors of the other addresses.
+    fn responses(&self) -> impl Future<Output = Vec<Result<NodeView, ClientError>>> + Send;
+
     /// The nodes of the cluster that respond, each once.
-    fn survey(&self) -> impl Future<Output = Vec<NodeView>> + Send;
+    fn survey(&self) -> impl Future<Output = Vec<NodeView>> + Send {
+        async { self.responses().await.into_iter().flatten().collect() }
+    }
+
+    /// Like [`ControlPlane::survey`], but fails if a member has another protocol version. It is alive, and nothing can
+    /// fence it.
+    fn survey_for_promotion(&self) -> impl Future<Output = Result<Vec<NodeView>, PromotionError>> + Send {
+        async {
+            let responses = self.responses().await;
+            let members = || responses.iter().flatten().flat_map(|node| &node.members.nodes);
+            for response in &responses {
+                if let Err(ClientError::OtherVersion { address, why }) = response
+                    && let Some(member) = members().find(|member| member.address == *address)
+                {
+                    return Err(PromotionError::OtherVersion {
+                        name: member.name.clone(),
+                        address: address.clone(),
+                        why: why.clone(),
+                    });
+                }
+            }
+            Ok(responses.into_iter().flatten().collect())
+        }
+    }
 
     /// The node at `address`.
     fn view(
@@ -28,23 +53,12 @@ pub trait ControlPlane: Sync {
         order: &Order,
         timeout: Duration,
     ) -> impl Future<Output = Result<Obeyed, ClientError>> + Send;
-
-    /// The same for a command with the fields that the exhaustive [`Order`] lacks. By default they are left out, and the
-    /// new RW's status then does not show that its promotion may have lost writes.
-    fn extended_command(
-        &self,
-        address: &str,
-        order: &WithFormats<Order>,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<Obeyed, ClientError>> + Send {
-        self.command(address, &order.value, timeout)
-    }
 }
 
 impl ControlPlane for Client {
-    async fn survey(&self) -> Vec<NodeView> {
-        let reports = self.reports().await.into_iter();
-        reports.filter_map(|(address, report)| Some(NodeView::of(address, &report.ok()?))).collect()
+    async fn responses(&self) -> Vec<Result<NodeView, ClientError>> {
+        let reports = self.status().await.into_iter();
+        reports.map(|(address, report)| Ok(NodeView::of(address, &report?))).collect()
     }
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
@@ -53,26 +67,6 @@ impl ControlPlane for Client {
 
     async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
         self.open_checked(address, timeout).await?.0.order(order, timeout).await
-    }
-
-    async fn extended_command(
-        &self,
-        address: &str,
-        order: &WithFormats<Order>,
-        timeout: Duration,
-    ) -> Result<Obeyed, ClientError> {
-        self.open_checked(address, timeout).await?.0.extended_order(order, timeout).await
-    }
-}
-
-impl Connection {
-    /// Like [`Connection::order`], with the fields that the exhaustive [`Order`] lacks.
-    pub async fn extended_order(
-        &self,
-        order: &WithFormats<Order>,
-        deadline: Duration,
-    ) -> Result<Obeyed, ClientError> {
-        Ok(self.perform(operation::order(order), deadline).await?.0)
     }
 }
 
@@ -91,7 +85,7 @@ impl Client {
             }
             error => error,
         };
-        let report = connection.report(timeout).await.map_err(unreachable)?;
+        let report = connection.status(timeout).await.map_err(unreachable)?;
         self.nodes().pin().reject_foreign(address, report.cluster_id)?;
         Ok((connection, NodeView::of(address, &report)))
     }

@@ -14,6 +14,18 @@ pub enum PromotionError {
     /// No node can be promoted.
     #[error("no reachable RO keeps a log on disk, so none can be promoted")]
     NoCandidate,
+    /// A member has another protocol version, so it is alive and cannot be fenced.
+    #[error(
+        "the member {name} at {address} {why}. It could acknowledge writes that would be lost: stop it, or pass --force"
+    )]
+    OtherVersion {
+        /// Its name.
+        name: String,
+        /// Its address.
+        address: String,
+        /// The versions.
+        why: String,
+    },
     /// The RW may be alive, and no quorum can fence it.
     #[error(
         "the node at {address} cannot be reached ({why}), and may be alive as the RW: it could acknowledge writes \

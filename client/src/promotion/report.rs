@@ -5,6 +5,7 @@ use serde::Serialize;
 
 /// A completed promotion.
 #[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
 pub struct Promoted {
     /// The new RW's name.
     pub name: String,
@@ -19,20 +20,11 @@ pub struct Promoted {
     /// The number of ROs that promised.
     pub pledged: usize,
     /// A quorum promised and no rule was waived, so no write in the default commit mode is lost, unless it was only in the
-    /// memory of an RO that has restarted. [`PromotionReport::may_have_lost_writes`] accounts for that too.
+    /// memory of an RO that has restarted. [`Promoted::may_have_lost_writes`] accounts for that too.
     pub fenced: bool,
     /// Milliseconds from the step-down, or from the start of the command, until the new RW served. If the promotion is
     /// `whole`, they last until that RW committed, and so are the pause that writers saw.
     pub without_rw_ms: u64,
-}
-
-/// The complete result of a promotion.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct PromotionReport {
-    /// The new RW.
-    #[serde(flatten)]
-    pub promoted: Promoted,
     /// If false, the new RW has every write that was acknowledged in the default commit mode.
     pub may_have_lost_writes: bool,
 }

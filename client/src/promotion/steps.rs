@@ -9,7 +9,6 @@ use futures_util::stream::FuturesUnordered;
 use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request};
 use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 use headwater_protocol::ErrorKind;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,7 +17,7 @@ use uuid::Uuid;
 
 use super::control_plane::ControlPlane;
 use super::error::{Failure, PromotionError};
-use super::report::{Promoted, PromotionReport};
+use super::report::Promoted;
 use crate::ClientError;
 
 /// How long a node may take to respond to a request that does not wait for its disk.
@@ -65,7 +64,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         Steps { context, attempt, voters, promises: Vec::new(), failures: Vec::new() }
     }
 
-    pub(super) async fn run(mut self) -> Result<(PromotionReport, String), Failure> {
+    pub(super) async fn run(mut self) -> Result<(Promoted, String), Failure> {
         // Fail early, before any node changes. Safety depends on the second check, in `appoint`, after the promises.
         check_down(self.attempt.must_be_down(self.voters.iter())).await?;
         self.step_down().await?;
@@ -85,9 +84,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
                 "the switchover was rolled back, and {} is the RW again with all of its writes. Cause: {cause}",
                 rw.name
             )))),
-            None => {
-                Ok((PromotionReport { promoted, may_have_lost_writes: choice.may_lose_writes }, rw.address))
-            }
+            None => Ok((promoted, rw.address)),
         }
     }
 
@@ -201,10 +198,14 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         check_down(suspects).await?;
         let choice = self.attempt.choose(&self.promises).map_err(|refusal| self.explain(refusal))?;
         let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
-        let order = Order::Reign { pledge, handed_out: choice.handed_out, members };
-        let mut order = WithFormats::from(order);
-        order.annotations = choice.annotations(pledge.epoch);
-        order.waited_ms = choice.waited_ms;
+        let annotations = choice.annotations(pledge.epoch);
+        let order = Order::Reign {
+            pledge,
+            handed_out: choice.handed_out,
+            members,
+            annotations,
+            waited_ms: choice.waited_ms,
+        };
         match execute(self.context.plane, &choice.candidate.node.address, order, PERSIST_TIMEOUT).await {
             Err(error) if had_no_effect(&error) => Err(Failure::Transient(error.into())),
             _ => Ok(choice),
@@ -222,6 +223,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
             warn!(node, "skipped a more up-to-date node that cannot serve");
         }
         let mut promoted = Promoted {
+            may_have_lost_writes: choice.may_lose_writes,
             name: rw.name.clone(),
             address: rw.advertised.clone(),
             epoch,
@@ -250,9 +252,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         self.context.disrupted.filter(|_| choice.lossless)?;
         let rw = &choice.candidate.node;
         let epoch = self.attempt.pledge().epoch;
-        let has_committed = |node: &NodeView| {
-            node.log.as_ref().is_none_or(|log| log.committed.is_some_and(|at| at.epoch >= epoch))
-        };
+        let has_committed = |node: &NodeView| node.log.committed.is_some_and(|at| at.epoch >= epoch);
         if self.poll(&rw.address, HANDOVER_TIMEOUT, has_committed).await.is_none() {
             warn!(rw = rw.name, "the new RW cannot commit yet; check `headwater status`");
         }
@@ -263,10 +263,10 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
         let epoch = self.attempt.pledge().epoch;
         let unfinished = |what| PromotionError::Unfinished(format!("{} was promoted but {what}", rw.name));
         // Keep waiting while the node reports itself as an RO but may yet take over: the promotion may still be in
-        // transit, and release 0.1.0 does not report that a node is a candidate.
+        // transit.
         let sent = Instant::now();
         let is_settled = |node: &NodeView| {
-            let may_yet = node.log.is_none() || (node.promised == epoch && sent.elapsed() < HANDOVER_TIMEOUT);
+            let may_yet = node.promised == epoch && sent.elapsed() < HANDOVER_TIMEOUT;
             node.role == NodeRole::Rw || (node.role == NodeRole::Ro && !may_yet)
         };
         match self.poll(&rw.address, SERVE_TIMEOUT, is_settled).await {
@@ -345,7 +345,7 @@ async fn request_promise(
 async fn execute(
     plane: &impl ControlPlane,
     address: &str,
-    order: WithFormats<Order>,
+    order: Order,
     limit: Duration,
 ) -> Result<Obeyed, ClientError> {
     let began = Instant::now();
@@ -361,7 +361,7 @@ async fn execute(
     };
     tokio::select! {
         biased;
-        response = plane.extended_command(address, &order, limit) => response,
+        response = plane.command(address, &order, limit) => response,
         // The command may have been executed, so this must not be an error that `had_no_effect`.
         () = falls_silent => {
             Err(ClientError::Timeout { address: address.into(), after: began.elapsed(), in_flight_write: false })
@@ -375,7 +375,9 @@ fn had_no_effect(error: &ClientError) -> bool {
         ClientError::Refused(error) => error.kind() == ErrorKind::Determinate && !error.is_transient(),
         ClientError::Unreachable { .. }
         | ClientError::NotAdmitted { .. }
-        | ClientError::NotHeadwater { .. } => true,
+        | ClientError::NotHeadwater { .. }
+        | ClientError::OtherVersion { .. }
+        | ClientError::OtherCluster { .. } => true,
         _ => false,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use headwater_protocol::v2::Response;
+use headwater_protocol::response::Response;
 use tokio::sync::{OwnedRwLockWriteGuard, mpsc, oneshot};
 use tracing::warn;
 

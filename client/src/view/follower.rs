@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_protocol::status::{NodeReport, Role};
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
+use headwater_protocol::status::{NodeStatus, Role};
 use tokio::runtime::Handle;
 use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
@@ -142,10 +143,10 @@ impl Follower {
 
 /// V8: the error for reads if only nodes of another cluster respond at the client's addresses.
 async fn replacement(client: &Client) -> Option<ClientError> {
-    let reports = client.reports().await;
+    let reports = client.status().await;
     let has_own_node =
         reports.iter().any(|(_, report)| report.as_ref().is_ok_and(|node| node.cluster_id.is_some()));
-    let other = reports.iter().find(|(_, report)| report.as_ref().is_err_and(ClientError::is_other_cluster));
+    let other = reports.iter().find(|(_, report)| matches!(report, Err(ClientError::OtherCluster { .. })));
     other.filter(|_| !has_own_node).map(|(address, _)| ClientError::cluster_replaced(address))
 }
 
@@ -211,7 +212,7 @@ impl Stream<'_> {
         self.subscription.malformed("it is not part of a view").into()
     }
 
-    fn probed(&mut self, report: &NodeReport) -> Result<(), ClientError> {
+    fn probed(&mut self, report: &NodeStatus) -> Result<(), ClientError> {
         let client = &self.shared.client;
         if report.upstream.as_ref().is_some_and(|upstream| upstream.lease_ms > 0) {
             client.nodes().refresh_after(SURVEY_INTERVAL);

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use headwater_protocol::Error;
 use headwater_protocol::limits::HEADS_BYTES_MAX;
-use headwater_protocol::v2::Response;
+use headwater_protocol::response::Response;
 
 use super::ViewError;
 use super::follower::Stream;

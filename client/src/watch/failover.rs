@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Error, Lsn};
 use tokio::time::Instant;
 use tracing::debug;
@@ -47,14 +47,12 @@ impl Failover {
             let mut began = Instant::now();
             let mut last_error = this.client.no_node();
             let (mut readers, mut tried) = (VecDeque::from(this.client.readers()), Vec::new());
-            let mut all_too_old = !readers.is_empty();
             while let Some(address) = readers.pop_front() {
                 let Err(error) = watch.follow_node(&mut this, &address).await else { return Ok(()) };
                 if matches!(error, ClientError::Malformed { .. }) || !error.is_node_failure() {
                     return Err(error);
                 }
                 debug!(node = address, %error, "watch lost; resuming elsewhere");
-                all_too_old &= error.is_old_protocol();
                 last_error = error;
                 tried.push(address);
                 if began.elapsed() > OPEN_TIMEOUT {
@@ -63,7 +61,7 @@ impl Failover {
                     readers.retain(|reader| !tried.contains(reader));
                 }
             }
-            if all_too_old || !this.retries.pause().await {
+            if !this.retries.pause().await {
                 return Err(last_error);
             }
             this.client.nodes().survey_since(began, this.client.expiry()).await;
@@ -73,7 +71,7 @@ impl Failover {
     /// Connects to a node that is fit to serve the watch.
     ///
     /// History checks must use this connection, which a node closes before it discards any of its log.
-    pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Box<NodeReport>), ClientError> {
+    pub(crate) async fn open(&self, address: &str) -> Result<(Subscription, Box<NodeStatus>), ClientError> {
         let opened = Box::pin(Subscription::open(self.client.identity(), address, self.with_meta));
         let mut subscription = self.client.nodes().unless_replaced(address, opened).await?;
         let report = subscription.report().await?;
@@ -83,7 +81,7 @@ impl Failover {
 
     /// Whether the node may lack a write that the session had seen. The watch must then start with a strong read. It
     /// cannot wait for the LSN: after a failover that lost the write, the log may never reach it.
-    pub(crate) fn lags_session(&self, report: &NodeReport) -> bool {
+    pub(crate) fn lags_session(&self, report: &NodeStatus) -> bool {
         applied(report) < self.session_lsn
     }
 
@@ -106,13 +104,13 @@ impl Failover {
     }
 
     /// Handles the response to a probe. Fails if the watch must leave the node.
-    pub(crate) fn probed(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
+    pub(crate) fn probed(&self, address: &str, report: &NodeStatus) -> Result<(), ClientError> {
         self.client.nodes().refresh_after(SURVEY_AGE_MAX);
         self.check(address, report)
     }
 
     /// Fails if the node is not in the pinned cluster, or has missed a promotion.
-    pub(crate) fn check(&self, address: &str, report: &NodeReport) -> Result<(), ClientError> {
+    pub(crate) fn check(&self, address: &str, report: &NodeStatus) -> Result<(), ClientError> {
         let nodes = self.client.nodes();
         nodes.pin().admit(address, report.cluster_id)?;
         let (epoch, rw_epoch) = (report.epoch, nodes.rw_epoch());
@@ -124,6 +122,6 @@ impl Failover {
     }
 }
 
-pub(crate) fn applied(report: &NodeReport) -> Lsn {
+pub(crate) fn applied(report: &NodeStatus) -> Lsn {
     report.positions.visible.or(report.positions.applied).unwrap_or_default()
 }

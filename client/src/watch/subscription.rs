@@ -7,17 +7,16 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::FutureExt;
 use headwater_protocol::frame::Frame;
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::status::NodeReport;
-use headwater_protocol::{Consistency, Entry, EntryMeta, Error, Lsn, Seqno, v2};
+use headwater_protocol::status::NodeStatus;
+use headwater_protocol::{Consistency, Entry, EntryMeta, Error, Lsn, Seqno};
 use headwater_security::Identity;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use super::cursor::Cursor;
 use crate::operation::message::Message;
-use crate::operation::meta::MetaRequest;
 use crate::socket::{self, Frames, Opened, Progress, Writer};
 use crate::timing::expiry;
 use crate::{ClientError, operation};
@@ -50,15 +49,15 @@ pub(super) struct Batch {
 pub(super) enum Event {
     Entries(Batch),
     /// The response to a probe.
-    Status(Box<NodeReport>),
+    Status(Box<NodeStatus>),
 }
 
 /// What a node sends.
 pub(crate) enum Received {
     /// The response to a probe.
-    Status(Box<NodeReport>),
+    Status(Box<NodeStatus>),
     /// Part of the watch, or the response to a call. Never an error.
-    Response(v2::Response),
+    Response(Response),
 }
 
 /// Sends a view's syncs from the reading thread, which saves a hand-off.
@@ -69,8 +68,7 @@ impl SyncSender {
     /// It ignores errors, because the subscription notices a lost connection.
     pub(crate) fn send(self, consistency: Consistency, floor: Lsn, runtime: &Handle) {
         let mut frame = BytesMut::with_capacity(64);
-        v2::RequestFrame::new(SYNC_ID, CALL_DEADLINE_MS, v2::Request::Sync { consistency, floor })
-            .encode(&mut frame);
+        RequestFrame::new(SYNC_ID, CALL_DEADLINE_MS, Request::Sync { consistency, floor }).encode(&mut frame);
         let written = self.0.write_now(&frame).unwrap_or(0);
         if written < frame.len() {
             runtime.spawn(async move { self.0.write_all(&frame[written..]).await });
@@ -80,8 +78,6 @@ impl SyncSender {
 
 pub(crate) struct Subscription {
     address: String,
-    /// The negotiated protocol version.
-    version: u16,
     /// Whether the watch requests entry metadata.
     with_meta: bool,
     silence_max: Duration,
@@ -108,12 +104,11 @@ impl Subscription {
         address: &str,
         timeout: Duration,
     ) -> Result<Subscription, ClientError> {
-        let Opened { reader, writer: socket, version, .. } =
+        let Opened { reader, writer: socket, .. } =
             socket::open(address, identity, timeout, Progress::default()).await?;
         let probe_at = Some(expiry(PROBE_INTERVAL));
         Ok(Subscription {
             address: address.into(),
-            version,
             with_meta: false,
             silence_max: timeout,
             frames: Frames::new(reader),
@@ -123,7 +118,7 @@ impl Subscription {
     }
 
     /// The node's status. Only before [`Subscription::start`].
-    pub(crate) async fn report(&mut self) -> Result<NodeReport, ClientError> {
+    pub(crate) async fn report(&mut self) -> Result<NodeStatus, ClientError> {
         let response = self.call(Request::Status).await?;
         self.parse_report(response)
     }
@@ -146,11 +141,11 @@ impl Subscription {
         let Response::Scan { entries, .. } = self.call(scan).await? else {
             return Err(self.malformed("it is not the result of a scan"));
         };
-        if entries.is_empty() && self.version >= v2::VERSION {
+        if entries.is_empty() {
             // A deleted shard has no entries either. The watch itself then reports the deletion.
             self.send_call(operation::shard_info::heads(from_ref(&cursor.shard), false, consistency).request)
                 .await?;
-            if let v2::Response::Heads { shards, .. } = self.owed_response().await?
+            if let Response::Heads { shards, .. } = self.owed_response().await?
                 && shards.iter().flatten().any(|shard| cursor.is_removed_from(shard))
             {
                 return Ok(None);
@@ -219,9 +214,9 @@ impl Subscription {
         self.classify(response)
     }
 
-    fn classify(&mut self, response: v2::Response) -> Result<Received, ClientError> {
+    fn classify(&mut self, response: Response) -> Result<Received, ClientError> {
         match response {
-            v2::Response::V1(status @ Response::Status(_)) => {
+            status @ Response::Status(_) => {
                 self.probe_at = Some(expiry(PROBE_INTERVAL));
                 Ok(Received::Status(self.parse_report(status)?.into()))
             }
@@ -231,46 +226,35 @@ impl Subscription {
 
     async fn call(&mut self, request: Request) -> Result<Response, ClientError> {
         self.send_call(request).await?;
-        let response = self.owed_response().await?;
-        Request::response(response).ok_or_else(|| self.malformed("it belongs to another request"))
+        self.owed_response().await
     }
 
-    pub(crate) async fn send_watch(
-        &self,
-        request: impl Message + Into<v2::Request>,
-    ) -> Result<(), ClientError> {
+    pub(crate) async fn send_watch(&self, request: Request) -> Result<(), ClientError> {
         if self.with_meta {
-            self.send(WATCH_ID, 0, MetaRequest(request)).await
+            self.send(WATCH_ID, 0, Request::WithMeta(Box::new(request))).await
         } else {
             self.send(WATCH_ID, 0, request).await
         }
     }
 
     /// Starts a feed or a view. Its deadline covers only the wait for its consistency level.
-    pub(crate) async fn send_feed(&self, request: v2::Request) -> Result<(), ClientError> {
-        let is_view = matches!(request, v2::Request::View { .. });
-        if self.version < if is_view { v2::IDS_VERSION } else { v2::META_VERSION } {
-            return Err(ClientError::old_protocol(&self.address, self.version));
-        }
+    pub(crate) async fn send_feed(&self, request: Request) -> Result<(), ClientError> {
         self.send(WATCH_ID, CALL_DEADLINE_MS, request).await
     }
 
-    pub(crate) async fn send_call(&self, request: impl Message) -> Result<(), ClientError> {
+    pub(crate) async fn send_call(&self, request: Request) -> Result<(), ClientError> {
         self.send(CALL_ID, CALL_DEADLINE_MS, request).await
     }
 
     /// Needs no timeout: the four small requests that can be in flight fit the socket's buffer.
-    async fn send<R: Message>(&self, id: u64, deadline_ms: u32, request: R) -> Result<(), ClientError> {
+    async fn send(&self, id: u64, deadline_ms: u32, request: Request) -> Result<(), ClientError> {
         request.check()?;
-        if R::VERSION > self.version {
-            return Err(ClientError::old_protocol(&self.address, self.version));
-        }
         let mut frame = BytesMut::new();
-        request.encode(self.version, id, deadline_ms, &mut frame);
+        request.encode(id, deadline_ms, &mut frame);
         self.socket.write_all(&frame).await.map_err(|error| self.lost(error.to_string()))
     }
 
-    async fn owed_response(&mut self) -> Result<v2::Response, ClientError> {
+    async fn owed_response(&mut self) -> Result<Response, ClientError> {
         match self.frames.next_unless_silent(self.silence_max).await {
             Some(frame) => self.decode(frame),
             None => Err(ClientError::Timeout {
@@ -281,23 +265,23 @@ impl Subscription {
         }
     }
 
-    fn decode(&self, frame: Result<Frame, String>) -> Result<v2::Response, ClientError> {
+    fn decode(&self, frame: Result<Frame, String>) -> Result<Response, ClientError> {
         let frame = frame.map_err(|why| self.lost(why))?;
-        match v2::Response::decode(frame.kind, frame.body).map_err(|error| self.malformed(error))? {
-            v2::Response::V1(Response::Error(error)) => Err(error.into()),
+        match Response::decode(frame.kind, frame.body).map_err(|error| self.malformed(error))? {
+            Response::Error(error) => Err(error.into()),
             // The client never unwatches, so the node has ended it.
-            v2::Response::V1(Response::WatchEnded) => Err(Error::Stopping.into()),
+            Response::WatchEnded => Err(Error::Stopping.into()),
             response => Ok(response),
         }
     }
 
-    fn parse_report(&self, response: Response) -> Result<NodeReport, ClientError> {
+    fn parse_report(&self, response: Response) -> Result<NodeStatus, ClientError> {
         (operation::status().parse)(response).ok_or_else(|| self.malformed("it is not a status"))
     }
 
-    fn parse_batch(&self, response: v2::Response, cursor: &mut Cursor) -> Result<Batch, ClientError> {
+    fn parse_batch(&self, response: Response, cursor: &mut Cursor) -> Result<Batch, ClientError> {
         let (response, metas) = response.split_meta();
-        let v2::Response::V1(Response::Watched { entries, lsn }) = response else {
+        let Response::Watched { entries, lsn } = response else {
             return Err(self.malformed(format!("{response:?} is not a response to a watch")));
         };
         cursor.advance(&entries).map_err(|why| self.malformed(why))?;

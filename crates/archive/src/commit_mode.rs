@@ -1,7 +1,7 @@
 //! The objects that record each epoch's default commit mode (F21).
 //!
 //! The mode is in the name, and pinning it adds a second object. So these objects are immutable like all others, a
-//! listing is enough to read them, and a corrupt `history.json` does not affect them. Earlier releases ignore them.
+//! listing is enough to read them, and a corrupt `history.json` does not affect them.
 
 use headwater_protocol::{CommitMode, Epoch, History};
 use headwater_wal::{OpenError, StoredMode};

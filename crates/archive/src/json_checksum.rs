@@ -1,6 +1,6 @@
 //! The checksum of `history.json`. Without it, a flipped bit in an id or an LSN can leave valid JSON.
 //!
-//! It is the object's last member, and covers the bytes before it. Earlier releases neither write nor read it.
+//! It is the object's last member, and covers the bytes before it. Releases before db3af3b2 wrote none.
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};

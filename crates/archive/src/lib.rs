@@ -1,7 +1,7 @@
 //! Continuous backup of checkpoints, history files and log to a directory or an S3 bucket.
 //!
 //! The RW writes the archive ([`Archiver`]), and new ROs start from its [newest checkpoint](Archive::newest_checkpoint).
-//! Operators [restore](Archive::restore_into), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
+//! Operators [restore](RestoreRequest::restore_archive), [verify](Archive::verify) and [prune](Archive::plan_prune) it.
 //!
 //! Any checkpoint with its history files and the log after it is enough to restore, and only verified data from the
 //! log's history is restored. If an object that the latest state needs disappears, the RW uploads it again.

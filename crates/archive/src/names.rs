@@ -69,7 +69,7 @@ pub(crate) enum ObjectName {
         from: Lsn,
         whole: Lsn,
         time_ms: u64,
-        /// Omitted if zero. Earlier releases ignore a name that has it.
+        /// Omitted if zero.
         layers_end: Lsn,
     },
 }

@@ -9,7 +9,6 @@ mod salvage;
 mod staging;
 
 use std::ops::ControlFlow;
-use std::path::Path;
 
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::{OpenError, Record, RecordInfo, checkpoint};
@@ -93,28 +92,6 @@ struct Job<'a> {
 }
 
 impl Archive {
-    /// Restores the state as of `until` into `dir`, which must hold no log, for the RW of a new cluster.
-    ///
-    /// Every byte is verified, and from log format 3 on, older entries go to history files instead of memory.
-    /// `progress` receives the bytes fetched and their total. If a time is ambiguous, the likeliest point is restored,
-    /// and the reasons are returned too. With `offload_to`, the history files go to that archive instead of `dir`.
-    /// The new cluster has the commit mode of that point, if the archive records it.
-    ///
-    /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
-    /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
-    /// original's ROs would quarantine their newer state.
-    pub async fn restore_into(
-        &self,
-        dir: &Path,
-        offload_to: Option<&Archive>,
-        until: Until,
-        progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<(Restored, Vec<String>), ArchiveError> {
-        let request = RestoreRequest { offload_to, until, ..RestoreRequest::new(dir) };
-        let data = request.restore_archive(self, progress).await?.log_warnings();
-        Ok((data.restored, data.ambiguities))
-    }
-
     async fn restore_completely(
         &self,
         request: RestoreRequest<'_>,

@@ -18,10 +18,6 @@ use crate::handshake::Handshake;
 /// The timeout for resolving an RDMA route to one address.
 const ROUTE_MAX: Duration = Duration::from_secs(2);
 
-/// The RDMA MTU of a port without jumbo frames. A link with an older RW uses no more, because that RW neither reports
-/// its MTU nor proves large transfers.
-const STANDARD_ETHERNET_MTU: u32 = 1024;
-
 /// Why a transport cannot be used.
 #[derive(Debug, Error)]
 pub enum Unavailable {
@@ -129,8 +125,8 @@ pub(crate) fn paths<S>(peer: &Peer, handshake: &Handshake<S>) -> Result<Vec<Path
     if peer.hello.is_embedded() && !offered.is_empty() {
         verbs::protect_from_forks();
     }
-    // An older RW does not say whether it has a device, unless it offers an address.
-    let rw_has_rdma = handshake.fabric.is_some() || !offered.is_empty();
+    let fabric = handshake.welcome.fabric.as_ref();
+    let rw_has_rdma = fabric.is_some() || !offered.is_empty();
     let unusable = |unavailable: &verbs::Unavailable| match RdmaFault::of_host(unavailable) {
         Some(fault) if rw_has_rdma => Unavailable::NoAddress(fault),
         _ if matches!(unavailable, verbs::Unavailable::NotBuilt) => {
@@ -153,10 +149,7 @@ pub(crate) fn paths<S>(peer: &Peer, handshake: &Handshake<S>) -> Result<Vec<Path
             false => Unavailable::NotConfigured(Transport::Verbs, detail),
         });
     }
-    let mtu = |to: SocketAddr| match &handshake.fabric {
-        Some(fabric) => fabric.mtus.get(&to.ip()).copied(),
-        None => Some(STANDARD_ETHERNET_MTU),
-    };
+    let mtu = |to: SocketAddr| fabric?.mtus.get(&to.ip()).copied();
     Ok(routes.into_iter().map(|(to, from)| Path { to, from, mtu: mtu(to) }).collect())
 }
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::region;
-use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{Attach, ReplicationPosition, ToRw, Transport, Welcome};
+use headwater_protocol::status::LogPosition;
 use headwater_rdma::{Link, Region};
 use headwater_security::Wire;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+use uuid::Uuid;
 
 use crate::Peer;
 use crate::availability::{Unavailable, name, paths};
@@ -51,7 +51,8 @@ pub struct Attached {
 /// A better transport that was unavailable, but may become available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PreferredTransport {
-    pub(crate) transport: Transport,
+    /// The transport.
+    pub transport: Transport,
     pub(crate) tos: Option<u8>,
 }
 
@@ -64,24 +65,19 @@ pub fn prove_preferred(
     Trial { peer, tos: preferred.tos, has_ring: true, is_cancelled }.prove(preferred.transport)
 }
 
-/// The transport of `preferred`.
-pub fn transport_of(preferred: PreferredTransport) -> Transport {
-    preferred.transport
-}
-
-/// Makes one attempt to attach to the RW. The result has the extensions of the RW's welcome.
+/// Makes one attempt to attach to the RW. `last_write` is the last write that this replica has applied (F23).
 ///
 /// It uses `standby` if that still works. Otherwise `auto` takes shm or tcp, and never waits for RDMA (S6). `tos` is the
 /// type of service for verbs links.
 pub fn attach_to_rw(
     peer: &Peer,
-    position: impl Into<WithFormats<ReplicationPosition>>,
+    position: ReplicationPosition,
+    last_write: Option<LogPosition>,
     choice: Choice,
     tos: Option<u8>,
     standby: Option<StandbyLink>,
-) -> Result<WithFormats<Attached>, AttachError> {
-    let mut attempt =
-        AttachAttempt { peer, position: position.into(), tos, why: Vec::new(), better: Vec::new() };
+) -> Result<Attached, AttachError> {
+    let mut attempt = AttachAttempt { peer, position, last_write, tos, why: Vec::new(), better: Vec::new() };
     let first = connect_tcp(peer)?;
     let opened = match choice {
         Choice::Auto => attempt.best(first, standby)?,
@@ -98,22 +94,14 @@ pub fn attach_to_rw(
     };
     let log_region = opened.region(region::LOG).expect("a link for an attach has a ring buffer").clone();
     let Opened { link, welcome, keeps, .. } = opened;
-    let extensions = welcome.with(());
-    let why = attempt.why.join("; ");
-    Ok(extensions.with(Attached {
-        link,
-        log_region,
-        welcome: welcome.value,
-        keeps,
-        why,
-        better: attempt.better,
-    }))
+    Ok(Attached { link, log_region, welcome, keeps, why: attempt.why.join("; "), better: attempt.better })
 }
 
 /// One attempt to attach, with the transports that it has passed over.
 struct AttachAttempt<'a> {
     peer: &'a Peer,
-    position: WithFormats<ReplicationPosition>,
+    position: ReplicationPosition,
+    last_write: Option<LogPosition>,
     tos: Option<u8>,
     why: Vec<String>,
     better: Vec<PreferredTransport>,
@@ -171,30 +159,24 @@ impl AttachAttempt<'_> {
         mut handshake: Handshake<Wire>,
         standby: StandbyLink,
     ) -> Result<Opened, Unavailable> {
-        let StandbyLink { opened, transport, path, can_attach } = standby;
-        let mut request = self.request(transport);
+        let StandbyLink { opened, transport } = standby;
         // Invariant: the ring buffer is exported only to the RW of this handshake, and only in its epoch (E3).
-        let is_same_rw = opened.welcome.value.epoch() == handshake.welcome.epoch()
-            && opened.welcome.value.node == handshake.welcome.node;
+        let is_same_rw = opened.welcome.epoch() == handshake.welcome.epoch()
+            && opened.welcome.node == handshake.welcome.node;
         if !is_same_rw {
             let source = std::io::Error::other("the RW has changed since the link was proven");
             return Err(AttachError::io(&self.peer.rw)(source).into());
         }
-        if !can_attach {
-            // Releases the locked memory first.
-            drop(opened);
-            let Some(path) = path else { return request.over_shm(self.peer, &handshake.into_welcome()) };
-            let broken = |fault| Unavailable::Broken { rw: self.peer.rw.clone(), fault };
-            let route = path.resolve(self.peer, self.tos).map_err(broken)?;
-            return Ok(request.over_verbs(self.peer, handshake, route)?);
-        }
-        request.message.value.link = Some(opened.token);
-        let (_, keeps) = handshake.request_link(&request.message)?;
-        Ok(Opened { welcome: handshake.extensions.with(handshake.welcome), keeps, ..opened })
+        let (_, keeps) = handshake.request_link(self.message(transport, Some(opened.token)))?;
+        Ok(Opened { welcome: handshake.welcome, keeps, ..opened })
     }
 
     fn request(&self, transport: Transport) -> LinkRequest {
-        let attach = Attach { stand: self.position.value, transport, why: self.why.join("; ") };
-        LinkRequest { message: self.position.with(WithStandby::from(ToRw::Attach(attach))), has_ring: true }
+        LinkRequest { message: self.message(transport, None), has_ring: true }
+    }
+
+    fn message(&self, transport: Transport, link: Option<Uuid>) -> ToRw {
+        let why = self.why.join("; ");
+        ToRw::Attach(Attach { stand: self.position, transport, why, last_write: self.last_write, link })
     }
 }

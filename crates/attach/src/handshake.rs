@@ -6,10 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use headwater_protocol::Epoch;
-use headwater_protocol::formats::{FIRST, Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
-use headwater_protocol::replication::standby::{Fabric, WithStandby};
-use headwater_protocol::replication::{Hello, Refusal, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
+use headwater_protocol::replication::{Hello, STEP_MAX, ToRo, ToRw, Welcome, receive, send};
 use headwater_resolver::resolve_blocking;
 use headwater_security::{Identity, Wire, negotiate_blocking};
 use headwater_timestamp::Layout;
@@ -28,10 +26,6 @@ pub(crate) struct Handshake<S> {
     pub(crate) address: String,
     pub(crate) stream: S,
     pub(crate) welcome: Welcome,
-    /// What came with the member list in `welcome`.
-    pub(crate) extensions: WithFormats<()>,
-    pub(crate) fabric: Option<Fabric>,
-    pub(crate) has_standby_links: bool,
 }
 
 impl<S: Read + Write> Handshake<S> {
@@ -41,19 +35,7 @@ impl<S: Read + Write> Handshake<S> {
         hello: &Hello,
         at_least: Epoch,
     ) -> Result<Handshake<S>, AttachError> {
-        let request = WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node));
-        let response = exchange(&mut stream, address, &request)?;
-        let extensions = response.with(());
-        let WithStandby { value: response, fabric, standby: has_standby_links, .. } = response.value;
-        match response {
-            ToRo::Welcome(_) if hello.is_embedded() && extensions.formats.of(hello.node) == FIRST => {
-                Err(AttachError::Refused {
-                    address: address.to_owned(),
-                    refusal: Refusal::Invalid,
-                    message: "it is too old for embedded replicas; upgrade it".into(),
-                    rw: String::new(),
-                })
-            }
+        match exchange(&mut stream, address, &ToRw::Hello(hello.clone()))? {
             ToRo::Welcome(welcome) => {
                 let layout = layout(&welcome).validate().err().map(|error| error.to_string());
                 let epoch = welcome.epoch().map(|epoch| epoch.epoch).unwrap_or_default();
@@ -61,14 +43,7 @@ impl<S: Read + Write> Handshake<S> {
                     None if epoch < at_least => {
                         Err(AttachError::Deposed { address: address.to_owned(), epoch, at_least })
                     }
-                    None => Ok(Handshake {
-                        address: address.to_owned(),
-                        stream,
-                        welcome: *welcome,
-                        extensions,
-                        fabric,
-                        has_standby_links,
-                    }),
+                    None => Ok(Handshake { address: address.to_owned(), stream, welcome: *welcome }),
                     Some(what) => Err(AttachError::Nonsense { address: address.to_owned(), what }),
                 }
             }
@@ -82,7 +57,7 @@ impl<S: Read + Write> Handshake<S> {
     }
 
     pub(crate) fn exchange(&mut self, request: &impl Serialize) -> Result<ToRo, AttachError> {
-        Ok(exchange(&mut self.stream, &self.address, request)?.value.value)
+        exchange(&mut self.stream, &self.address, request)
     }
 
     /// Requests a link. Returns its token, and whether the RO may keep its received but unapplied records.
@@ -149,11 +124,11 @@ fn exchange(
     stream: &mut (impl Read + Write),
     address: &str,
     message: &impl Serialize,
-) -> Result<WithFormats<WithStandby<ToRo>>, AttachError> {
+) -> Result<ToRo, AttachError> {
     let io = AttachError::io(address);
     send(stream, message).map_err(&io)?;
     match receive(stream).map_err(&io)? {
-        WithFormats { value: WithStandby { value: ToRo::Refused { refusal, message, rw }, .. }, .. } => {
+        ToRo::Refused { refusal, message, rw } => {
             Err(AttachError::Refused { address: address.to_owned(), refusal, message, rw })
         }
         response => Ok(response),

@@ -20,7 +20,7 @@ mod embedded;
 
 pub use availability::Unavailable;
 pub use checkpoint::{Partial, describe_rw, discard, fetch_checkpoint};
-pub use choose::{Attached, Choice, PreferredTransport, attach_to_rw, prove_preferred, transport_of};
+pub use choose::{Attached, Choice, PreferredTransport, attach_to_rw, prove_preferred};
 pub use embedded::request_copy;
 pub use error::AttachError;
 pub use fault::RdmaFault;

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::{log, region};
-use headwater_protocol::replication::standby::{PROOF_REGION, WithStandby};
+use headwater_protocol::replication::standby::PROOF_REGION;
 use headwater_protocol::replication::{SILENT_LEASES, STEP_MAX, ToRw, Welcome};
 use headwater_rdma::verbs::{self, Route, Side};
 use headwater_rdma::{Access, Export, Link, Region, RegionId, proof_export, shm, tcp};
@@ -24,7 +23,7 @@ const CONNECT_MAX: Duration = STEP_MAX.saturating_sub(Duration::from_millis(500)
 
 /// The handshake message that asks for a link, and what this side exports on it.
 pub(crate) struct LinkRequest {
-    pub(crate) message: WithFormats<WithStandby<ToRw>>,
+    pub(crate) message: ToRw,
     pub(crate) has_ring: bool,
 }
 
@@ -33,7 +32,7 @@ pub(crate) struct Opened {
     pub(crate) link: Arc<dyn Link>,
     /// This side's regions. They are new for this link, so a previous RW cannot write to them (E3).
     pub(crate) exports: Vec<Export>,
-    pub(crate) welcome: WithFormats<Welcome>,
+    pub(crate) welcome: Welcome,
     pub(crate) token: Uuid,
     /// Whether the RO keeps its received but unapplied records.
     pub(crate) keeps: bool,
@@ -78,7 +77,7 @@ impl LinkRequest {
     }
 
     pub(crate) fn over_tcp(&self, peer: &Peer, handshake: Handshake<Wire>) -> Result<Opened, AttachError> {
-        let is_attach = matches!(self.message.value.value, ToRw::Attach(_));
+        let is_attach = matches!(self.message, ToRw::Attach(_));
         let silence_max = handshake.welcome.lease() * SILENT_LEASES;
         self.open(peer, handshake, |stream, token, exports| {
             let second = join(peer, token)?;
@@ -101,12 +100,12 @@ impl LinkRequest {
         if self.has_ring {
             exports.push(ring_export(peer, &handshake.welcome)?);
         }
-        if self.message.value.standby {
+        if matches!(self.message, ToRw::Probe { .. }) {
             exports.push(proof_export(PROOF_REGION)?);
         }
         let (token, keeps) = handshake.request_link(&self.message)?;
         let link = connect(handshake.stream, token, exports.clone())?;
-        Ok(Opened { link, exports, welcome: handshake.extensions.with(handshake.welcome), token, keeps })
+        Ok(Opened { link, exports, welcome: handshake.welcome, token, keeps })
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::rdma_fallback::RdmaFallback;
 use headwater_protocol::regions::{BELL_WORDS, region};
-use headwater_protocol::replication::standby::{PROOF_REGION, WithStandby};
+use headwater_protocol::replication::standby::PROOF_REGION;
 use headwater_protocol::replication::{STEP_MAX, ToRw, Transport};
 use headwater_rdma::{Link, ProofError, Read, Stage, prove};
 use headwater_security::Wire;
@@ -20,22 +19,12 @@ use crate::{AttachError, Peer};
 pub struct StandbyLink {
     pub(crate) opened: Opened,
     pub(crate) transport: Transport,
-    /// Over verbs, the path that it takes.
-    pub(crate) path: Option<Path>,
-    /// False if the RW predates standby links. It has then opened a probe link, which proves only the connection and
-    /// the registration of the ring buffer, and which no attach can use.
-    pub(crate) can_attach: bool,
 }
 
 impl StandbyLink {
     /// The link's transport.
     pub fn transport(&self) -> Transport {
         self.transport
-    }
-
-    /// False if the RW is too old for the transfers of the proof.
-    pub fn is_fully_proven(&self) -> bool {
-        self.can_attach
     }
 
     /// Whether the link has closed since its proof.
@@ -45,14 +34,13 @@ impl StandbyLink {
 
     /// Reads a word of the RW's memory, as a strong read does.
     pub fn fetch(&self) -> Read {
-        self.opened.link.read(if self.can_attach { region::TIMESTAMPS } else { region::PROBE }, BELL_WORDS)
+        self.opened.link.read(region::TIMESTAMPS, BELL_WORDS)
     }
 
-    fn prove(opened: Opened, transport: Transport, path: Option<Path>) -> Result<StandbyLink, ProofError> {
-        let own = opened.region(PROOF_REGION);
-        own.map_or(Ok(()), |own| prove(&*opened.link, own, PROOF_REGION, STEP_MAX))?;
-        let can_attach = own.is_some();
-        let standby = StandbyLink { opened, transport, path, can_attach };
+    fn prove(opened: Opened, transport: Transport) -> Result<StandbyLink, ProofError> {
+        let own = opened.region(PROOF_REGION).expect("a standby link exports the region of the proof");
+        prove(&*opened.link, own, PROOF_REGION, STEP_MAX)?;
+        let standby = StandbyLink { opened, transport };
         let fetched = futures_executor::block_on(standby.fetch());
         fetched.map(|_| standby).map_err(|source| ProofError { stage: Stage::Small, source })
     }
@@ -85,13 +73,13 @@ impl Trial<'_> {
         first: Handshake<Wire>,
         transport: Transport,
     ) -> Result<StandbyLink, Unavailable> {
-        let request = self.request(transport, &first);
+        let request = self.request(transport);
         let opened = match transport {
             Transport::Verbs => return self.over_verbs(first),
             Transport::Shm => request.over_shm(self.peer, &first.into_welcome())?,
             Transport::Tcp => request.over_tcp(self.peer, first)?,
         };
-        StandbyLink::prove(opened, transport, None)
+        StandbyLink::prove(opened, transport)
             .map_err(|error| AttachError::link(&self.peer.rw)(error.source).into())
     }
 
@@ -127,18 +115,17 @@ impl Trial<'_> {
             Err(fault) => return Ok(Err(fault)),
         };
         let handshake = unused.take().map_or_else(|| connect_tcp(self.peer), Ok)?;
-        Ok(match self.request(Transport::Verbs, &handshake).over_verbs(self.peer, handshake, route) {
-            Ok(opened) => StandbyLink::prove(opened, Transport::Verbs, Some(path))
-                .map_err(|error| RdmaFault::of_proof(&error)),
+        Ok(match self.request(Transport::Verbs).over_verbs(self.peer, handshake, route) {
+            Ok(opened) => {
+                StandbyLink::prove(opened, Transport::Verbs).map_err(|error| RdmaFault::of_proof(&error))
+            }
             Err(AttachError::Link { source, .. }) => Err(RdmaFault::of_setup(&source)),
             Err(error) => return Err(error),
         })
     }
 
-    fn request(self, transport: Transport, handshake: &Handshake<Wire>) -> LinkRequest {
-        let message =
-            WithStandby { standby: handshake.has_standby_links, ..ToRw::Probe { transport }.into() };
-        LinkRequest { message: WithFormats::from(message), has_ring: self.has_ring }
+    fn request(self, transport: Transport) -> LinkRequest {
+        LinkRequest { message: ToRw::Probe { transport, standby: true }, has_ring: self.has_ring }
     }
 }
 

@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use headwater_protocol::text::{Message, needs_escape};
-use headwater_settings::{InvalidValue, number};
+use headwater_settings::{InvalidValue, REMOVAL_ADVICE, number};
 
 /// Commands that do not connect to an existing cluster.
 const OFFLINE: [&str; 11] =
@@ -52,6 +52,16 @@ pub(crate) fn unused_flags(cli: &Command, matches: &ArgMatches) -> Vec<String> {
     });
     let mode = if raw { " --raw" } else { "" };
     unused.map(|flag| format!("warning: --{flag} has no effect on `{command}{mode}`")).collect()
+}
+
+/// Refers to the changelog if the command is one that an earlier release had.
+pub(crate) fn explain_removal(error: clap::Error) -> clap::Error {
+    match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(name)) if name == "upgrade-format" => {
+            clap::Error::raw(error.kind(), format!("unknown command {name}; {REMOVAL_ADVICE}\n"))
+        }
+        _ => error,
+    }
 }
 
 /// Escapes the argument that a syntax error quotes.

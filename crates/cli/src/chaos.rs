@@ -296,8 +296,8 @@ impl Chaos {
             return;
         }
         let Ok(connection) = self.cluster.nodes[rw].open(PATIENCE).await else { return };
-        let Ok(report) = connection.report(PATIENCE).await else { return };
-        let earlier = report.failover.iter().flat_map(|log| &log.epochs).map(|end| end.epoch);
+        let Ok(report) = connection.status(PATIENCE).await else { return };
+        let earlier = report.failover.epochs.iter().map(|end| end.epoch);
         for epoch in earlier.chain([report.epoch]) {
             let is_first = self.epochs.is_empty();
             self.report.elections +=

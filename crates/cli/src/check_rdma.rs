@@ -140,10 +140,8 @@ fn run_checks(
     links: &mut Links,
     report: &mut Report,
 ) -> io::Result<()> {
-    let mut has_proof = false;
     if plan.transport == Transport::Verbs {
-        let Agreement { client, listener, proves } = device::agree(control, links, args)?;
-        has_proof = proves;
+        let Agreement { client, listener } = device::agree(control, links, args)?;
         let is_usable = client.is_ok() && listener.is_ok();
         report.device(Host::Client, client);
         report.device(Host::Listener, listener);
@@ -153,7 +151,7 @@ fn run_checks(
     }
     let limits = Limits { duration: plan.duration, timeout: TIMEOUT };
     let mut runner = Runner { control, host: links.host(), limits };
-    if has_proof {
+    if plan.transport == Transport::Verbs {
         let check = &checks::proof::CHECK;
         let outcome =
             runner.run(check, Host::Client, |exports| links.open(plan.transport, exports, limits))?;

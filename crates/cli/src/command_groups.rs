@@ -10,16 +10,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Removal commands", &["truncate", "delete", "retention", "erase"]),
     (
         "Cluster commands",
-        &[
-            "status",
-            "switchover",
-            "promote",
-            "forget",
-            "commit-mode",
-            "acknowledge-loss",
-            "upgrade-format",
-            "user",
-        ],
+        &["status", "switchover", "promote", "forget", "commit-mode", "acknowledge-loss", "user"],
     ),
     ("Backup commands", &["export", "import", "restore", "archive"]),
     ("Test and diagnostic commands", &["demo", "doctor", "check-rdma", "wal", "bench", "chaos"]),

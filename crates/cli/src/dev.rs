@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_harness::{ClusterEvent, PersistentCluster};
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_settings::DEFAULT_PORT;
 use humantime::format_duration;
 use serde_json::json;
@@ -76,7 +76,7 @@ async fn supervise(out: Output, dir: &Path, cluster: &mut PersistentCluster) -> 
         record_rw(dir, cluster.rw_pid())?;
         match event {
             ClusterEvent::Ready(nodes) => {
-                let addresses = |node: &NodeReport| json!({ "name": node.name, "native": node.address, "pg": node.doors.pg, "http": node.doors.http });
+                let addresses = |node: &NodeStatus| json!({ "name": node.name, "native": node.address, "pg": node.doors.pg, "http": node.doors.http });
                 let value = json!({ "event": "ready", "nodes": Vec::from_iter(nodes.iter().map(addresses)) });
                 out.emit(&value, || introduction(out, dir, &nodes))?;
             }
@@ -97,7 +97,7 @@ async fn supervise(out: Output, dir: &Path, cluster: &mut PersistentCluster) -> 
     }
 }
 
-fn introduction(out: Output, dir: &Path, nodes: &[NodeReport]) -> String {
+fn introduction(out: Output, dir: &Path, nodes: &[NodeStatus]) -> String {
     let mut table = out.table(["node", "native", "PostgreSQL", "HTTP and status page"], &[]);
     for node in nodes {
         let pg = node.doors.pg.clone().unwrap_or_else(|| "-".into());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use headwater_client::{ClientError, ReadFrom};
 use headwater_protocol::Lsn;
-use headwater_protocol::status::{ErasureStatus, NodeReport, Role};
+use headwater_protocol::status::{ErasureStatus, NodeStatus, Role};
 use serde_json::json;
 
 use crate::cluster::ClusterArgs;
@@ -41,7 +41,7 @@ enum Part {
 }
 
 impl Part {
-    fn of(report: &Result<NodeReport, ClientError>, lsn: Lsn) -> Part {
+    fn of(report: &Result<NodeStatus, ClientError>, lsn: Lsn) -> Part {
         let report = match report {
             Ok(report) => report,
             Err(error) => return Part::Blocked(format!("{ABSENT}: {error}")),
@@ -71,7 +71,7 @@ impl Part {
             history
                 .filter(|history| is_last && history.corrupt_files > 0)
                 .map(|_| "a history file is corrupt"),
-            report.health.as_ref().and_then(|health| health.checkpoint_error.as_deref()),
+            report.health.checkpoint_error.as_deref(),
             report.archive.as_ref().and_then(|archive| archive.error.as_deref()),
             is_detached.then_some("it has no link to the RW"),
         ];
@@ -101,12 +101,12 @@ fn remaining_copies(erasure: &ErasureStatus) -> Vec<String> {
 }
 
 /// The part of each node that has responded, has failed to, or is a member.
-fn parts(reports: &[(String, Result<NodeReport, ClientError>)], lsn: Lsn) -> BTreeMap<String, Part> {
+fn parts(reports: &[(String, Result<NodeStatus, ClientError>)], lsn: Lsn) -> BTreeMap<String, Part> {
     let mut parts =
         BTreeMap::from_iter(reports.iter().map(|(node, report)| (node.clone(), Part::of(report, lsn))));
     let present = || reports.iter().flat_map(|(_, report)| report);
     // The ROs wait for the RW's records, and for its uploads.
-    let is_rw = |report: &NodeReport| report.role == Role::Rw;
+    let is_rw = |report: &NodeStatus| report.role == Role::Rw;
     let mut rws = reports.iter().filter(|(_, report)| report.as_ref().is_ok_and(is_rw));
     if rws.all(|(node, _)| matches!(parts[node], Part::Blocked(_))) {
         for part in parts.values_mut() {
@@ -127,7 +127,7 @@ fn parts(reports: &[(String, Result<NodeReport, ClientError>)], lsn: Lsn) -> BTr
 pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: EraseArgs) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Rw).await?;
     let lsn = if args.wait {
-        client.reports().await.into_iter().filter_map(|(_, report)| Some(report.ok()?.erasure?.lsn)).max()
+        client.status().await.into_iter().filter_map(|(_, report)| Some(report.ok()?.erasure?.lsn)).max()
     } else {
         Some(client.erase().await.map_err(Failure::of("requesting the erasure"))?)
     };
@@ -137,7 +137,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: EraseArgs) -> 
     };
     let (mut worked, mut noted, mut has_archive) = (Instant::now(), (String::new(), Instant::now()), false);
     let parts = loop {
-        let reports = client.reports().await;
+        let reports = client.status().await;
         has_archive |=
             reports.iter().any(|(_, report)| report.as_ref().is_ok_and(|report| report.archive.is_some()));
         let parts = parts(&reports, lsn);

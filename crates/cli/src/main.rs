@@ -21,7 +21,6 @@ mod promote;
 mod forget;
 mod durability;
 mod erase;
-mod upgrade_format;
 mod restore;
 mod archive;
 mod time;
@@ -174,9 +173,6 @@ enum Command {
     /// Stop reporting that a promotion has lost writes
     #[command(after_long_help = help!("acknowledge-loss"))]
     AcknowledgeLoss,
-    /// Move an upgraded cluster to the newest log format; this cannot be undone
-    #[command(after_long_help = help!("upgrade-format"))]
-    UpgradeFormat,
     /// Erase all deleted and truncated entries from the files of every node
     #[command(after_long_help = help!("erase"))]
     Erase(erase::EraseArgs),
@@ -204,7 +200,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let command = command_groups::with_headings(Cli::command());
-    let matches = command.try_get_matches().unwrap_or_else(|error| arguments::escape_error(error).exit());
+    let matches = command
+        .try_get_matches()
+        .unwrap_or_else(|error| arguments::escape_error(arguments::explain_removal(error)).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let out = Output::new(cli.json);
     warnings::print_as_notes(out);
@@ -268,7 +266,6 @@ async fn dispatch(out: Output, cluster: &ClusterArgs, command: Command) -> Resul
         Command::CommitMode(args) => durability::commit_mode(out, cluster, args).await,
         Command::AcknowledgeLoss => durability::acknowledge_loss(out, cluster).await,
         Command::Erase(args) => erase::run(out, cluster, args).await,
-        Command::UpgradeFormat => upgrade_format::run(out, cluster).await,
         Command::Archive(command) => archive::run(out, command).await,
         Command::Restore(args) => restore::run(out, args).await,
         Command::User(args) => user::run(out, args),

@@ -53,11 +53,11 @@ pub(crate) async fn switchover(
 
 async fn run(out: Output, cluster: &ClusterArgs, promotion: Promotion) -> Result<Exit, Failure> {
     let client = cluster.client(ReadFrom::Replicas).await?;
-    let report = client.promote_with_report(&promotion).await.map_err(|error| match error {
+    let report = client.promote(&promotion).await.map_err(|error| match error {
         PromotionError::Client(error) => Failure::of("promotion")(error),
         error => Failure::Failed(error.to_string()),
     })?;
-    let promoted = &report.promoted;
+    let promoted = &report;
     let exit = out.outcome(Exit::Done, &report, || {
         let before = if promoted.whole {
             "the previous RW stepped down, and nothing is lost"

@@ -185,8 +185,6 @@ pub(crate) async fn first_limit(
 ) -> Option<String> {
     let policies = match client.retention(Consistency::Strong).await {
         Ok(found) => found.policies,
-        // An earlier release has no policies.
-        Err(error) if error.is_upgrade_needed() => return None,
         Err(error) => {
             out.note(format_args!("warning: cannot check the retention policies: {error}"));
             return None;
@@ -211,7 +209,7 @@ fn warn_if_pattern(out: Output, prefix: &str) {
 
 /// Prints nothing if no RW responds within the client's short timeout for a status.
 async fn warn_if_unenforced(out: Output, client: &Client) {
-    let reports = client.reports().await.into_iter().filter_map(|(_, report)| report.ok());
+    let reports = client.status().await.into_iter().filter_map(|(_, report)| report.ok());
     let rw = reports.filter(|report| report.retention.is_some()).max_by_key(|report| report.epoch);
     // This ignores the RW's count of policies, which can lag behind a `set`.
     let Some(retention) = rw.and_then(|rw| rw.retention) else { return };

@@ -5,7 +5,7 @@ use clap::Args;
 use comfy_table::Cell;
 use headwater_client::{ClientError, ReadFrom};
 use headwater_protocol::status::{
-    MemoryStatus, NodeReport, Problem, Role, SERVED_BY_LEASE, Tolerance, UpstreamStatus, cluster_problems,
+    MemoryStatus, NodeStatus, Problem, Role, SERVED_BY_LEASE, Tolerance, UpstreamStatus, cluster_problems,
 };
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Lsn, Served};
@@ -39,7 +39,7 @@ pub(crate) struct StatusArgs {
 #[derive(Serialize, Debug)]
 #[serde(untagged)]
 enum Node {
-    Known { address: String, status: Box<NodeReport> },
+    Known { address: String, status: Box<NodeStatus> },
     Silent { address: String, error: String },
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
     let mut second = tokio::time::interval(Duration::from_secs(1));
     loop {
         second.tick().await;
-        let report = Report::of(client.reports().await);
+        let report = Report::of(client.status().await);
         if args.watch {
             out.clear_screen()?;
         }
@@ -72,7 +72,7 @@ pub(crate) async fn run(out: Output, cluster: &ClusterArgs, args: StatusArgs) ->
 }
 
 impl Report {
-    fn of(answers: Vec<(String, Result<NodeReport, ClientError>)>) -> Report {
+    fn of(answers: Vec<(String, Result<NodeStatus, ClientError>)>) -> Report {
         let problems = cluster_problems(&answers);
         let mut nodes: Vec<Node> = answers
             .into_iter()
@@ -92,7 +92,7 @@ impl Report {
         self.nodes.iter().any(|node| matches!(node, Node::Known { .. }))
     }
 
-    fn known(&self) -> impl Iterator<Item = &NodeReport> {
+    fn known(&self) -> impl Iterator<Item = &NodeStatus> {
         self.nodes.iter().filter_map(|node| match node {
             Node::Known { status, .. } => Some(&**status),
             Node::Silent { .. } => None,
@@ -125,14 +125,14 @@ impl Report {
                 Node::Known { address, status } => {
                     let (verdict, state) =
                         problems::of_node(self, address).unwrap_or_else(|| activity(status));
-                    let memory = status.health.as_ref().and_then(|health| health.memory_bytes);
+                    let memory = status.health.memory_bytes;
                     table.add_row([
                         Cell::new(Name(&status.name)),
                         Cell::new(address),
                         Cell::new(role(status.role)),
                         Cell::new(status.epoch),
                         Cell::new(humantime::format_duration(Duration::from_secs(status.uptime_s))),
-                        Cell::new(status.log_format.map_or_else(|| "-".into(), |format| format.to_string())),
+                        Cell::new(status.log_format),
                         Cell::new(units::count(status.shards)),
                         Cell::new(units::count(status.entries)),
                         Cell::new(units::bytes(status.data_bytes)),
@@ -219,13 +219,13 @@ impl Report {
 }
 
 /// `None` unless the node is an RW with other members.
-fn tolerance(rw: &NodeReport) -> Option<String> {
+fn tolerance(rw: &NodeStatus) -> Option<String> {
     let Tolerance { writes, failover, .. } = rw.tolerance.as_ref().filter(|_| rw.members.nodes.len() > 1)?;
     let mut line = format!("further failures tolerated: {writes} for writes, {failover} for a failover");
     if rw.commit == Some(CommitMode::Local) {
         line += "; with `local`, losing the RW can lose writes";
     }
-    if let Some(etcd) = rw.health.as_ref().and_then(|health| health.etcd_members.as_ref()) {
+    if let Some(etcd) = rw.health.etcd_members.as_ref() {
         line += &format!("; etcd members up: {} of {}", etcd.total.saturating_sub(etcd.down), etcd.total);
     }
     Some(line)
@@ -238,8 +238,8 @@ fn quota(memory: &MemoryStatus) -> String {
 }
 
 /// What a node without problems is doing.
-fn activity(status: &NodeReport) -> (Verdict, String) {
-    if status.failover.as_ref().is_some_and(|failover| failover.candidate) {
+fn activity(status: &NodeStatus) -> (Verdict, String) {
+    if status.failover.candidate {
         return (Verdict::Warn, "promoted: waiting for the previous epoch's leases to expire".into());
     }
     if status.role == Role::Ro {
@@ -291,7 +291,7 @@ mod tests {
 
     use super::*;
 
-    fn node(role: &str, upstream: Value) -> NodeReport {
+    fn node(role: &str, upstream: Value) -> NodeStatus {
         let status = json!({
             "role": role, "name": role, "address": "b:2", "cluster": "c", "cluster_id": null, "version": "0.1.0",
             "uptime_s": 5, "epoch": 1, "positions": { "applied": 4096 }, "shards": 1, "entries": 2, "data_bytes": 3,
@@ -329,7 +329,7 @@ mod tests {
     fn the_first_line_is_the_verdict() {
         let verdict =
             |answers| Report::of(answers).people(Output::plain(80)).lines().next().unwrap().to_owned();
-        let up = |node: NodeReport| (node.address.clone(), Ok(node));
+        let up = |node: NodeStatus| (node.address.clone(), Ok(node));
         let down = |address: &str| {
             (
                 address.to_owned(),
@@ -338,7 +338,7 @@ mod tests {
         };
         let rw = node("rw", Value::Null);
         let mut unflushed = rw.clone();
-        unflushed.status.fsync_off = true;
+        unflushed.fsync_off = true;
         assert_eq!(verdict(vec![up(rw.clone())]), "healthy: no problems");
         assert_eq!(verdict(vec![up(rw), down("a:1")]), "degraded: 1 warning (unreachable)");
         assert_eq!(verdict(vec![up(unflushed.clone())]), "critical: 1 critical problem (fsync-off)");
@@ -382,13 +382,13 @@ mod tests {
         assert!(text.contains("expire 2h late"), "{text}");
     }
 
-    fn ro_with_lease(state: &str) -> NodeReport {
+    fn ro_with_lease(state: &str) -> NodeStatus {
         let mut ro = node("ro", Value::Null);
         ro.read_lease = serde_json::from_value(json!({ "state": state, "remaining_ms": 0 })).unwrap();
         ro
     }
 
-    fn text_of<const N: usize>(nodes: [NodeReport; N]) -> String {
+    fn text_of<const N: usize>(nodes: [NodeStatus; N]) -> String {
         Report::of(nodes.map(|node| (node.address.clone(), Ok(node))).into()).people(Output::plain(u16::MAX))
     }
 
@@ -399,7 +399,7 @@ mod tests {
         let grants = json!({ "duration_ms": 100, "holders": [holder], "suspensions": 1, "expirations": 2 });
         rw.read_lease_grants = serde_json::from_value(grants).unwrap();
         let mut holder = ro_with_lease("held");
-        holder.status.served.insert(SERVED_BY_LEASE.into(), 5);
+        holder.served.insert(SERVED_BY_LEASE.into(), 5);
         let text = text_of([rw, holder, ro_with_lease("a-later-state"), node("ro", Value::Null)]);
         for expected in [
             "commits wait for far",
@@ -413,7 +413,7 @@ mod tests {
         }
     }
 
-    fn rw_with_embedded(replicas: &[(&str, &str)]) -> NodeReport {
+    fn rw_with_embedded(replicas: &[(&str, &str)]) -> NodeStatus {
         let replicas = Vec::from_iter(replicas.iter().map(|(name, peer)| {
             json!({
                 "name": name, "peer": peer, "transport": "verbs", "applied": 8, "lag_bytes": 1_000_000,

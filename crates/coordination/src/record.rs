@@ -53,7 +53,7 @@ impl Previous {
     }
 }
 
-/// A value with the id of its writer's cluster. Version 0.1.0 writes none, and ignores it.
+/// A value with the id of its writer's cluster. Version 0.1.0 wrote none.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tagged<T> {
     #[serde(flatten)]

@@ -1,7 +1,7 @@
 //! Which keys belong to this node's cluster.
 //!
 //! A restored cluster has the original's name and another id. The keys directly under the name belong to the cluster
-//! that wrote them last, because version 0.1.0 knows no others. Any other cluster has its own under `ids/<cluster
+//! that wrote them last. Any other cluster has its own under `ids/<cluster
 //! id>/`.
 //!
 //! Invariant: a cluster has at most one leader key in the two places together. Creating one writes the `reign` beside
@@ -42,13 +42,10 @@ impl Affiliation {
     }
 }
 
-/// What a node can find out about a holder that recorded no cluster id, as version 0.1.0 does.
+/// What a node can find out about a holder that recorded no cluster id, as version 0.1.0 did.
 pub trait Membership: Send + Sync {
     /// Whether `node` is this node or on its member list. `None` if it is not, and the cluster has never had an RW.
     fn lists(&self, node: Uuid) -> BoxFuture<'_, Option<bool>>;
-
-    /// The cluster id that `holder` reports; `None` if it does not respond.
-    fn cluster_of<'a>(&'a self, holder: &'a Holder) -> BoxFuture<'a, Option<Uuid>>;
 }
 
 /// All keys of a cluster name at one revision, as one node sees them.
@@ -98,9 +95,7 @@ impl Coordinator {
             let Tagged { value: holder, cluster_id, .. } = from_kv(kv)?;
             snapshot.name_is_taken = match cluster_id {
                 Some(theirs) => theirs != id,
-                None => {
-                    !self.is_in_cluster(&holder, id, snapshot.get(&snapshot.own.last_holder).is_some()).await
-                }
+                None => !self.is_in_cluster(&holder, snapshot.get(&snapshot.own.last_holder).is_some()).await,
             };
         }
         let conflict = snapshot.conflict();
@@ -112,16 +107,16 @@ impl Coordinator {
         Ok(snapshot)
     }
 
-    /// Whether `holder`, which recorded no cluster id, belongs to the cluster `id`.
+    /// Whether `holder`, which recorded no cluster id, belongs to this node's cluster.
     ///
     /// A member list can be out of date, and a node that wrongly left the name's keys would no longer exclude their
-    /// holder. So a silent holder belongs to the cluster, unless that cluster is new or has left those keys before.
-    async fn is_in_cluster(&self, holder: &Holder, id: Uuid, has_own_keys: bool) -> bool {
+    /// holder. So an unlisted holder belongs to the cluster, unless that cluster is new or has left those keys before.
+    async fn is_in_cluster(&self, holder: &Holder, has_own_keys: bool) -> bool {
         let Some(membership) = &self.membership else { return true };
         match membership.lists(holder.node).await {
             Some(true) => true,
             _ if has_own_keys => false,
-            listed => membership.cluster_of(holder).await.map_or(listed.is_some(), |theirs| theirs == id),
+            listed => listed.is_some(),
         }
     }
 }
@@ -131,7 +126,7 @@ impl Snapshot {
         self.kvs.iter().find(|kv| kv.key() == key.as_bytes())
     }
 
-    /// Where this cluster creates its keys. It prefers the name's, which version 0.1.0 uses.
+    /// Where this cluster creates its keys. It prefers the name's.
     pub(crate) fn keys(&self) -> &Keys {
         let has_left =
             self.get(&self.named.last_holder).is_none() && self.get(&self.own.last_holder).is_some();
@@ -148,7 +143,7 @@ impl Snapshot {
         [&self.named, &self.own].into_iter().skip(usize::from(self.name_is_taken))
     }
 
-    /// This cluster's leader keys. There are two only if version 0.1.0 runs in a cluster that has its own keys.
+    /// This cluster's leader keys.
     pub(crate) fn leader_keys(&self) -> impl Iterator<Item = &KeyValue> {
         self.key_sets().filter_map(|keys| self.get(&keys.rw))
     }

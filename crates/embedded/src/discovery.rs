@@ -46,7 +46,7 @@ async fn poll(client: &Client, shared: &Shared, known: &watch::Sender<Vec<String
             || may_be_offline
             || matches!(*shared.failure.lock(), Some(OpenError::Unavailable(_)))
         {
-            let reports = client.reports().await;
+            let reports = client.status().await;
             let are_silent = reports.iter().all(|(_, report)| report.as_ref().is_err_and(is_silence));
             shared.is_offline.send_replace(shared.options.offline_reads && are_silent);
             for report in

@@ -158,8 +158,8 @@ impl Driver {
         let copy = self.copy.clone().map_or_else(|| self.fetch_copy(), Ok)?;
         let (stand, options) =
             (ReplicationPosition { applied: copy.applied, received: copy.applied }, &self.shared.options);
-        let attached = attach_to_rw(&self.peer, stand, options.transport, options.rdma_tos, standby);
-        let attached = attached.map_err(|error| self.rejected(&error))?.value;
+        let attached = attach_to_rw(&self.peer, stand, None, options.transport, options.rdma_tos, standby);
+        let attached = attached.map_err(|error| self.rejected(&error))?;
         self.learn(&attached.welcome);
         // E1 checks only the applied records, and an inconsistent copy has later changes.
         if copy.applied.lsn < copy.consistency_point && copy.source.as_ref() != attached.welcome.epoch() {

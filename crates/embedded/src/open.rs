@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use headwater_attach::Peer;
 use headwater_client::{Client, ClientError, Identity, Options};
 use headwater_protocol::replication::Hello;
-use headwater_protocol::status::{NodeReport, ReadLeaseState, Role};
+use headwater_protocol::status::{NodeStatus, ReadLeaseState, Role};
 use headwater_replica::{Backoff, SeedAddresses};
 use tokio::time::sleep;
 use tracing::warn;
@@ -96,12 +96,12 @@ fn start(
 }
 
 /// The addresses of all nodes, and the RW's address and status.
-type Found = (Vec<String>, String, NodeReport);
+type Found = (Vec<String>, String, NodeStatus);
 
 async fn find_rw(client: &Client, deadline: Duration) -> Result<Found, ClientError> {
     let began = Instant::now();
     loop {
-        let reports = client.reports().await;
+        let reports = client.status().await;
         // As in `Client::connect`, so that a wrong secret does not look like an outage.
         let errors: Option<Vec<_>> = reports.iter().map(|(_, report)| report.as_ref().err()).collect();
         if let Some(error) = errors.into_iter().flatten().find(|error| !error.is_transient()) {

@@ -3,8 +3,8 @@
 //! It is fixed for an epoch. Every node stores its RW's mode, and continues with that one if it is promoted.
 
 use headwater_protocol::CommitMode;
-use headwater_protocol::formats::{EPOCH_IDS, WithFormats};
-use headwater_protocol::replication::Members;
+use headwater_protocol::formats::EPOCH_IDS;
+use headwater_protocol::replication::{MemberList, Members};
 use thiserror::Error;
 
 use crate::NodeView;
@@ -40,16 +40,15 @@ impl EpochMode {
     /// A promoted node weakens the mode only if the `others`, the members except the previous RW, have the
     /// same setting. Otherwise it pins the `stored` mode, so that its next restart does not weaken it either.
     pub fn after_promotion(self, stored: CommitMode, others: &[NodeView]) -> EpochMode {
-        let agrees =
-            |node: &NodeView| node.log.as_ref().and_then(|log| log.commit_setting) == Some(self.mode);
+        let agrees = |node: &NodeView| node.log.commit_setting == Some(self.mode);
         if self.weakens(stored) && !others.iter().all(agrees) { EpochMode::pinned(stored) } else { self }
     }
 }
 
 /// What a missing setting means on a node that has stored `list`. Before version 0.1.2 it meant `local`, and so it does
 /// until a member is known to be upgraded: a directory of those versions must open as it did.
-pub fn implied_setting(list: &WithFormats<Members>) -> Option<CommitMode> {
-    let newest = list.value.nodes.iter().map(|member| list.formats.of(member.node)).max()?;
+pub fn implied_setting(list: &MemberList) -> Option<CommitMode> {
+    let newest = list.members.nodes.iter().map(|member| list.formats.of(member.node)).max()?;
     (newest < EPOCH_IDS).then_some(CommitMode::Local)
 }
 

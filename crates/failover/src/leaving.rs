@@ -9,7 +9,7 @@ use crate::{NodeRole, NodeView};
 /// Whether `node` takes part in promotions. A non-voter does while it is still among `members`, because commits may have
 /// depended on it.
 pub fn can_promise(node: &NodeView, members: &Members) -> bool {
-    let is_non_voter = node.log.as_ref().is_some_and(|log| log.is_non_voter);
+    let is_non_voter = node.log.is_non_voter;
     node.keeps_log || (is_non_voter && members.nodes.iter().any(|member| member.node == node.id))
 }
 

@@ -123,7 +123,6 @@ pub struct Choice {
     /// F15. The names of the unfit nodes that are more up to date than the candidate.
     pub skipped: Vec<String>,
     /// E3. The part of the lease wait that has already passed, because no voter has heard from an RW for this long.
-    #[doc(hidden)]
     pub waited_ms: Option<u64>,
     /// The annotations of `members`.
     inherited: Annotations,

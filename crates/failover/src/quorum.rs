@@ -92,8 +92,7 @@ impl Quorum {
 
     /// F11. Whether `node` may have lost records that it acknowledged: they were only in its memory, and it restarted.
     pub(crate) fn may_have_lost_records(&self, node: &NodeView) -> bool {
-        matches!(self.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_)))
-            && node.log.as_ref().is_some_and(|log| log.catching_up)
+        matches!(self.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_))) && node.log.catching_up
     }
 
     /// Whether two disjoint quorums could each promote an RW, so that they must use different terms (F5).

@@ -33,7 +33,7 @@ pub fn reconcile(own: &NodeView, member: &NodeView, refused_history: bool) -> Re
     }
     // A restored disk can repeat an epoch. Then only the handshake's checksum shows the difference. A report
     // alone may be about an earlier process.
-    let is_reported = refused_history && member.log.as_ref().is_some_and(|log| log.rollback_detected);
+    let is_reported = refused_history && member.log.rollback_detected;
     if own.is_rolled_back(member) || (is_reported && own.owes_commits_to(member)) {
         return Reconcile::RolledBack;
     }

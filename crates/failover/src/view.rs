@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_protocol::replication::{Member, Members};
-use headwater_protocol::status::{FailoverStatus, LogPosition, NodeReport, Role};
+use headwater_protocol::status::{FailoverStatus, LogPosition, NodeStatus, Role};
 use headwater_protocol::{CommitMode, Epoch, Lsn};
 use uuid::Uuid;
 
@@ -61,7 +61,7 @@ pub struct NodeView {
     pub disk_wait: Duration,
     /// Whether its latest WAL flushes were slow.
     pub disk_slow: bool,
-    /// The longer of its last two WAL writes; `None` before version 0.1.2.
+    /// The longer of its last two WAL writes.
     pub disk_latency: Option<Duration>,
     /// Whether its requests to etcd fail.
     pub etcd_failing: bool,
@@ -88,22 +88,22 @@ pub struct NodeView {
     /// How many of those have reported nothing for a second. Their links time out only after six leases. With a long
     /// lease this includes idle ROs, so it only starts a suspicion.
     pub silent_followers: usize,
-    /// Its log; `None` from version 0.1.0.
-    pub log: Option<FailoverStatus>,
+    /// Its log.
+    pub log: FailoverStatus,
 }
 
 impl NodeView {
     /// The view of the node that sent `report` from `address`.
-    pub fn of(address: impl Into<String>, report: &NodeReport) -> NodeView {
-        let role = match (report.role, &report.failover) {
-            (Role::Rw, _) => NodeRole::Rw,
-            (Role::Ro, Some(failover)) if failover.candidate => NodeRole::Candidate,
-            (Role::Ro, _) => NodeRole::Ro,
+    pub fn of(address: impl Into<String>, report: &NodeStatus) -> NodeView {
+        let role = match report.role {
+            Role::Rw => NodeRole::Rw,
+            Role::Ro if report.failover.candidate => NodeRole::Candidate,
+            Role::Ro => NodeRole::Ro,
         };
         let counts = |address: &str| report.members.nodes.iter().any(|m| m.counts && m.address == address);
         let followers = report.replicas.iter().filter(|ro| counts(&ro.address) && ro.uncounted.is_empty());
         let upstream = report.upstream.as_ref();
-        let health = report.health.as_ref();
+        let health = &report.health;
         NodeView {
             id: report.node,
             name: report.name.clone(),
@@ -117,24 +117,24 @@ impl NodeView {
             promised: report.pledged,
             keeps_log: report.keeps_log,
             fsync_off: report.fsync_off,
-            disk_full: report.disk_full || health.is_some_and(|health| health.disk_low_bytes.is_some()),
+            disk_full: report.disk_full || health.disk_low_bytes.is_some(),
             log_cannot_grow: role == NodeRole::Rw && report.disk_full,
             lacks_rw_space: health
-                .and_then(|health| health.disk)
+                .disk
                 .is_some_and(|disk| disk.exhausted || disk.available_bytes / 4 < report.ring_bytes),
-            disk_wait: Duration::from_millis(health.map_or(0, |health| health.disk_wait_ms)),
-            disk_slow: health.is_some_and(|health| health.disk_slow_ms.is_some()),
-            disk_latency: health.and_then(|health| health.disk_latency_ms).map(Duration::from_millis),
-            etcd_failing: health.is_some_and(|health| health.etcd_error.is_some()),
-            etcd_epoch: health.and_then(|health| health.election.etcd_epoch),
-            reached_epoch: health.and_then(|health| health.election.reached_epoch),
+            disk_wait: Duration::from_millis(health.disk_wait_ms),
+            disk_slow: health.disk_slow_ms.is_some(),
+            disk_latency: health.disk_latency_ms.map(Duration::from_millis),
+            etcd_failing: health.etcd_error.is_some(),
+            etcd_epoch: health.election.etcd_epoch,
+            reached_epoch: health.election.reached_epoch,
             members: report.members.clone(),
             commit: report.commit,
             received: report.positions.received.unwrap_or_default(),
             upstream: upstream.map(|rw| rw.address.clone()).filter(|address| !address.is_empty()),
             attached: upstream.is_some_and(|rw| rw.connected),
             lease_expired: upstream.is_some_and(|rw| rw.lease_ms == 0),
-            staleness: health.and_then(|health| health.staleness_ms).map(Duration::from_millis),
+            staleness: health.staleness_ms.map(Duration::from_millis),
             followers: followers.clone().count(),
             silent_followers: followers
                 .filter(|ro| Duration::from_millis(ro.silent_ms) >= SILENT_LINK)
@@ -150,7 +150,7 @@ impl NodeView {
 
     /// Whether the last epoch that this node knows is its own.
     pub fn was_last_rw(&self) -> bool {
-        let last = self.log.as_ref().and_then(|log| log.epochs.last());
+        let last = self.log.epochs.last();
         last.is_some_and(|last| last.rw == self.id && last.epoch >= self.epoch.max(self.members.epoch))
     }
 
@@ -176,12 +176,12 @@ impl NodeView {
 
     /// Whether it is an RO that has lost its link or failed a handshake, and is retrying.
     pub(crate) fn is_attach_failing(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.attach_failing)
+        self.log.attach_failing
     }
 
-    /// The time since recovery ended (F11). Older versions report only the age of their process.
+    /// The time since recovery ended (F11), or on the RW since its process started.
     pub(crate) fn since_recovery(&self) -> Duration {
-        self.log.as_ref().and_then(|log| log.recovered_ms_ago).map_or(self.uptime, Duration::from_millis)
+        self.log.recovered_ms_ago.map_or(self.uptime, Duration::from_millis)
     }
 
     /// Whether its disk is full or slow, so that another node would make a better RW.
@@ -208,7 +208,7 @@ impl NodeView {
     /// F17. Whether it may have lost an acknowledged record that a log which reaches `epoch` can lack too. The RW of a
     /// later epoch has inherited all of them.
     pub(crate) fn is_in_doubt(&self, epoch: Epoch) -> bool {
-        self.log.as_ref().and_then(|log| log.doubt).is_some_and(|doubt| doubt >= epoch)
+        self.log.doubt.is_some_and(|doubt| doubt >= epoch)
     }
 
     /// F3, F17. On the last RW, which responds as an RO: whether it may lack records that it has flushed.
@@ -218,21 +218,22 @@ impl NodeView {
 
     /// F17. Whether a log that ends at `end` has every record that this node may have lost.
     pub(crate) fn is_doubt_covered_by(&self, end: (Epoch, Lsn)) -> bool {
-        self.log.as_ref().and_then(|log| log.doubt.zip(log.doubt_limit)).is_some_and(|limit| limit <= end)
+        self.log.doubt.zip(self.log.doubt_limit).is_some_and(|limit| limit <= end)
     }
 
     /// The end of its log, if it reports that.
     pub(crate) fn end(&self) -> Option<LogPosition> {
-        self.log.as_ref()?.epochs.last().copied()
+        self.log.epochs.last().copied()
     }
 
     pub(crate) fn committed(&self) -> Option<LogPosition> {
-        self.log.as_ref()?.committed
+        self.log.committed
     }
 
     /// Whether this log lacks records that `other` has committed, with no promotion to explain it.
     pub(crate) fn lacks_commits_of(&self, other: &NodeView) -> bool {
-        let (Some(log), Some(committed)) = (&self.log, other.committed()) else { return false };
+        let Some(committed) = other.committed() else { return false };
+        let log = &self.log;
         let accounts_for = |end: &LogPosition| {
             let is_same_epoch = (end.epoch, end.rw) == (committed.epoch, committed.rw);
             end.epoch >= committed.epoch.next_term() || (is_same_epoch && end.lsn >= committed.lsn)

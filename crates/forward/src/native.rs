@@ -8,10 +8,9 @@ use std::time::Instant;
 
 use headwater_client::ClientError;
 use headwater_node::{Admitted, Forward, Handled, Operation, Origin, Reply, Write, WriteTarget, id_mask};
-use headwater_protocol::request::Request as V1Request;
+use headwater_protocol::request::Request;
 use headwater_protocol::request_id::RequestId;
-use headwater_protocol::response::Response as V1Response;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::response::Response;
 use headwater_protocol::{CommitMode, Error, ErrorKind};
 
 use crate::Forwarder;
@@ -64,10 +63,9 @@ impl Forwarder {
         sent.end(&result);
         match result {
             Ok(response) => reply(response),
-            Err(ClientError::Refused(error)) => Err(error),
+            Err(ClientError::Refused(refusal) | ClientError::ShardDeleted { refusal, .. }) => Err(refusal),
             Err(error) if error.kind() == ErrorKind::Indeterminate => Err(Error::Unknown(error.to_string())),
             Err(ClientError::InvalidArgument(why)) => Err(Error::InvalidArgument(why)),
-            Err(error) if error.is_upgrade_needed() => Err(Error::InvalidArgument(error.to_string())),
             Err(_) => Err(Error::NotWritable { rw }),
         }
     }
@@ -75,12 +73,10 @@ impl Forwarder {
     fn request(&self, write: Write, mode: Option<CommitMode>) -> Result<Request, Error> {
         Ok(match write {
             Write::CompareAndSet { shard, expected, data } => {
-                V1Request::CompareAndSet { shard, expected, data, commit: mode }.into()
+                Request::CompareAndSet { shard, expected, data, commit: mode }.into()
             }
-            Write::Begin { shard, seqno, data } => {
-                V1Request::Begin { shard, seqno, data, commit: mode }.into()
-            }
-            Write::Truncate { shard, cut } => V1Request::Truncate { shard, cut, commit: mode }.into(),
+            Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode }.into(),
+            Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode }.into(),
             Write::Shard(write) => Request::WriteShard { write, mode },
             Write::Commit(commit) => Request::Commit { commit, mode },
             Write::Retention(change) if change.is_removal => {
@@ -101,10 +97,10 @@ impl Forwarder {
 
 fn reply(response: Response) -> Result<Reply, Error> {
     Ok(match response {
-        Response::V1(V1Response::Committed { seqno, lsn }) => Reply::Committed { seqno, lsn },
-        Response::V1(V1Response::Mismatch { head, lsn }) => Reply::Mismatch { head, lsn },
-        Response::V1(V1Response::Truncated { removed, lsn }) => Reply::Truncated { removed, lsn },
-        Response::V1(V1Response::Error(error)) => Reply::Error(error),
+        Response::Committed { seqno, lsn } => Reply::Committed { seqno, lsn },
+        Response::Mismatch { head, lsn } => Reply::Mismatch { head, lsn },
+        Response::Truncated { removed, lsn } => Reply::Truncated { removed, lsn },
+        Response::Error(error) => Reply::Error(error),
         Response::Commit(outcome) => Reply::Commit(outcome),
         Response::Recorded { repeated, response } => reply(*response)?.recorded(repeated),
         _ => return Err(Error::Unknown("the RW's response does not fit the forwarded write".into())),

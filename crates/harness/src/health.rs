@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use headwater_client::ClientError;
-use headwater_protocol::status::{NodeReport, NodeStatus, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Consistency, Lsn};
 use thiserror::Error;
 
@@ -24,14 +24,9 @@ pub enum Unhealthy {
     Degraded(String),
 }
 
-/// Requests a node's status once.
-pub async fn status(node: &Node) -> Result<NodeStatus, ClientError> {
-    Ok(report(node).await?.status)
-}
-
 /// The full status of a node. It does not retry.
-pub async fn report(node: &Node) -> Result<NodeReport, ClientError> {
-    node.open(TIMEOUT).await?.report(TIMEOUT).await
+pub async fn status(node: &Node) -> Result<NodeStatus, ClientError> {
+    node.open(TIMEOUT).await?.status(TIMEOUT).await
 }
 
 /// Returns the index of the RW if exactly the voters among these nodes are members, and all ROs are attached and caught up.

@@ -27,6 +27,8 @@ pub mod health;
 #[cfg(feature = "cluster")]
 pub mod offload;
 #[cfg(feature = "cluster")]
+pub mod old_log;
+#[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "cluster")]
 pub mod proxy;

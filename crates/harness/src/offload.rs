@@ -8,7 +8,7 @@ pub use headwater_protocol::limits::CACHE_AGE_MAX;
 use headwater_protocol::status::HistoryStatus;
 
 use crate::cluster::Node;
-use crate::health::{poll_interval, report};
+use crate::health::{poll_interval, status};
 use crate::snapshot::snapshot;
 
 /// Waits until the node reports no problem with its history files. Returns the bytes that it then reads from the archive
@@ -51,7 +51,7 @@ async fn scan_read_bytes(node: &Node, patience: Duration) -> Result<(u64, u64), 
 }
 
 async fn around_scan(node: &Node, deadline: Duration) -> Result<[HistoryStatus; 2], ClientError> {
-    let before = report(node).await?;
+    let before = status(node).await?;
     snapshot(&node.open(deadline).await?, Consistency::Strong, deadline).await?;
-    Ok([before, report(node).await?].map(|report| report.history.unwrap_or_default()))
+    Ok([before, status(node).await?].map(|report| report.history.unwrap_or_default()))
 }

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use headwater_node::{Operation, Read, Reply};
 use headwater_protocol::Consistency;
-use headwater_protocol::status::{NodeReport, ProblemKind, Role};
+use headwater_protocol::status::{NodeStatus, ProblemKind, Role};
 use headwater_protocol::text::Message;
 use tokio::time::timeout;
 
@@ -45,8 +45,8 @@ async fn lacks(node: &Node) -> Option<String> {
 
 /// Why an RW rejects writes or cannot commit them. At its memory quota or its disk headroom it stays ready, so that
 /// truncates reach it.
-fn refuses_writes(report: &NodeReport) -> Option<String> {
-    let has_headroom = report.health.as_ref().is_some_and(|health| health.is_at_headroom());
+fn refuses_writes(report: &NodeStatus) -> Option<String> {
+    let has_headroom = report.health.is_at_headroom();
     let blocks_writes =
         |kind| kind == ProblemKind::TooFewReplicas || (kind == ProblemKind::DiskFull && !has_headroom);
     let problem = report.problems().into_iter().find(|problem| blocks_writes(problem.kind))?;
@@ -62,16 +62,16 @@ mod tests {
 
     #[test]
     fn an_rw_without_disk_space_or_ros_is_not_ready() {
-        let mut rw = NodeReport::from(status(Role::Rw));
-        rw.status.fsync_off = true;
+        let mut rw = status(Role::Rw);
+        rw.fsync_off = true;
         assert_eq!(refuses_writes(&rw), None);
-        rw.status.commit = Some(CommitMode::Flushed(2));
+        rw.commit = Some(CommitMode::Flushed(2));
         assert!(refuses_writes(&rw).unwrap().contains("2 required, 1 attached"));
-        rw.status.disk_full = true;
+        rw.disk_full = true;
         assert!(refuses_writes(&rw).unwrap().contains("disk"));
         rw.health = serde_json::from_str(r#"{"disk":{"exhausted":true}}"#).unwrap();
         assert!(!refuses_writes(&rw).unwrap().contains("disk"));
-        rw.status.role = Role::Ro;
+        rw.role = Role::Ro;
         assert_eq!(refuses_writes(&rw), None);
     }
 }

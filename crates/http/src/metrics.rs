@@ -12,7 +12,7 @@ mod read_leases;
 mod retention;
 
 use headwater_protocol::CommitMode;
-use headwater_protocol::status::{NodeReport, NodeStatus, Positions, ReplicaStatus, Timing, UpstreamStatus};
+use headwater_protocol::status::{NodeStatus, Positions, ReplicaStatus, Timing, UpstreamStatus};
 use metrics::{Key, Label};
 use metrics_exporter_prometheus::LabelSet;
 use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
@@ -25,7 +25,7 @@ const READ_STAGES: [&str; 3] = ["fetch", "wait", "serve"];
 const REQUESTS: [&str; 2] = ["read", "write"];
 
 /// Everything that the node says of itself; without a role, only the metrics of the process.
-pub(crate) fn text(status: Option<&NodeReport>) -> String {
+pub(crate) fn text(status: Option<&NodeStatus>) -> String {
     let mut text = Text::default();
     text.counter(
         "headwater_log_lines_dropped_total",
@@ -37,9 +37,7 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         text.node(status);
         text.health(status);
         text.log(status);
-        if let Some(format) = status.log_format {
-            text.gauge("headwater_log_format", "Format of the applied log.", f64::from(format));
-        }
+        text.gauge("headwater_log_format", "Format of the applied log.", f64::from(status.log_format));
         if let Some(history) = &status.history {
             text.history(history);
         }
@@ -58,13 +56,11 @@ pub(crate) fn text(status: Option<&NodeReport>) -> String {
         if let Some(upstream) = &status.upstream {
             text.upstream(upstream);
         }
-        if let Some(failover) = &status.failover {
-            text.gauge(
-                "headwater_rollback_detected",
-                "1 while this RO keeps committed records that its RW has lost.",
-                failover.rollback_detected,
-            );
-        }
+        text.gauge(
+            "headwater_rollback_detected",
+            "1 while this RO keeps committed records that its RW has lost.",
+            status.failover.rollback_detected,
+        );
         if let Some(lease) = &status.read_lease {
             text.read_lease(lease);
         }
@@ -107,7 +103,7 @@ impl Text {
         self.gauge("headwater_fsync_off", "1 if fsync is off, which is unsafe.", status.fsync_off);
     }
 
-    fn log(&mut self, status: &NodeReport) {
+    fn log(&mut self, status: &NodeStatus) {
         self.family(
             "headwater_position_bytes",
             "gauge",

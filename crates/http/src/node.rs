@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_node::{Current, Stop};
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_security::Identity;
 
 /// How long the node may take to report its status.
@@ -21,7 +21,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// `None` while it has no role.
-    pub(crate) async fn status(&self) -> Option<NodeReport> {
-        self.current.report(STATUS_MAX).await
+    pub(crate) async fn status(&self) -> Option<NodeStatus> {
+        self.current.status(STATUS_MAX).await
     }
 }

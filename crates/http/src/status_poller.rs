@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use headwater_client::{Client, Options};
-use headwater_protocol::status::{NodeReport, Problem, cluster_problems};
+use headwater_protocol::status::{NodeStatus, Problem, cluster_problems};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -41,7 +41,7 @@ struct ClusterSnapshot<'a> {
 struct Seen {
     address: String,
     /// What it said of itself last.
-    status: Option<Box<NodeReport>>,
+    status: Option<Box<NodeStatus>>,
     /// Since when it does not answer, as far as the polls show; ms since 1970.
     silent_since_ms: Option<u64>,
     /// Why it does not.
@@ -85,7 +85,7 @@ impl StatusPoller {
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.seen.receiver_count() > 0 {
             second.tick().await;
-            let answers = client.reports().await;
+            let answers = client.status().await;
             let (now, problems) = (now_ms(), cluster_problems(&answers));
             let answers =
                 answers.into_iter().map(|(address, status)| (address, status.map_err(|e| e.to_string())));
@@ -102,7 +102,7 @@ impl StatusPoller {
 /// What was seen before stays, where a node does not answer now.
 fn take_in(
     nodes: &mut BTreeMap<String, Seen>,
-    answers: BTreeMap<String, Result<NodeReport, String>>,
+    answers: BTreeMap<String, Result<NodeStatus, String>>,
     now_ms: u64,
 ) {
     nodes.retain(|address, seen| {
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
     use crate::metrics::tests::status;
 
-    type Answer = (String, Result<NodeReport, String>);
+    type Answer = (String, Result<NodeStatus, String>);
 
     fn answers(address: &str, node: u128) -> Answer {
         (address.into(), Ok(NodeStatus { node: Uuid::from_u128(node), ..status(Role::Ro) }.into()))

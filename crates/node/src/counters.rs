@@ -72,7 +72,7 @@ impl Counters {
 
     /// Counts an error response.
     pub(crate) fn record_error(&self, error: &Error) {
-        self.count_error(if error.is_memory_quota() { MEMORY_QUOTA } else { error.code().1 });
+        self.count_error(if matches!(error, Error::MemoryQuota(_)) { MEMORY_QUOTA } else { error.code().1 });
     }
 
     fn count_error(&self, name: &'static str) {

@@ -144,7 +144,7 @@ impl Memory {
             self.request_reclaim();
             cause = ", but the heap is too fragmented for it until the RW restarts";
         }
-        Err(Error::memory_quota(format_args!(
+        Err(Error::MemoryQuota(format!(
             "{} of {} are in use, and this write needs {}{cause}; nothing was written. \
              Truncate or delete shards, let tombstones expire with `headwater retention set --tombstone-age`, \
              or give the nodes more memory or a higher memory_quota",

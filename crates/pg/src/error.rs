@@ -231,17 +231,21 @@ impl SqlError {
 impl From<Error> for SqlError {
     fn from(error: Error) -> SqlError {
         let code = match &error {
-            Error::Unknown(_) => sqlstate::UNKNOWN_OUTCOME,
-            _ if error.is_memory_quota() => sqlstate::OUT_OF_MEMORY,
-            _ if error.is_upgrade_needed() => sqlstate::WRONG_STATE,
-            Error::Overloaded(_) | Error::ReplicaBehind { .. } | Error::TooFewReplicas { .. } => {
-                sqlstate::RETRY
-            }
+            Error::Unknown(_) | Error::IdExpired => sqlstate::UNKNOWN_OUTCOME,
+            Error::MemoryQuota(_) => sqlstate::OUT_OF_MEMORY,
+            Error::Overloaded(_)
+            | Error::ReplicaBehind { .. }
+            | Error::HistoryUnreadable { .. }
+            | Error::TooFewReplicas { .. } => sqlstate::RETRY,
             Error::DiskFull => sqlstate::DISK_FULL,
             Error::NotWritable { .. } => sqlstate::READ_ONLY,
             Error::Stopping => sqlstate::CANNOT_CONNECT_NOW,
             Error::Denied(_) => sqlstate::DENIED,
             Error::InvalidArgument(_)
+            | Error::ShardDeleted { .. }
+            | Error::OperationFailed { .. }
+            | Error::IdReused(_)
+            | Error::HistoryLost(_)
             | Error::UnknownShard
             | Error::CutAboveHead { .. }
             | Error::NotEmpty { .. }
@@ -250,13 +254,10 @@ impl From<Error> for SqlError {
         let sql = SqlError::new(code, error.to_string());
         match error {
             Error::Stopping => SqlError::new(code, "the node is starting up, shutting down or changing role"),
-            Error::Unknown(_) => {
+            Error::Unknown(_) | Error::IdExpired => {
                 sql.hint("The write may have committed, or may still commit. Check before retrying.")
             }
-            _ if error.is_memory_quota() => sql.hint("Delete rows or drop tables to free memory."),
-            _ if error.is_upgrade_needed() => sql
-                .hint("Upgrade every member. Until then, a transaction can make only one append, truncate or catalog change.")
-                .cause(Cause::Unwritable),
+            Error::MemoryQuota(_) => sql.hint("Delete rows or drop tables to free memory."),
             _ if code == sqlstate::BAD_PARAMETER => sql.cause(Cause::Invalid),
             _ => sql,
         }

@@ -37,14 +37,14 @@
 //! - A prepared statement survives the recreation of its table, unless the shape or a column that it uses has changed.
 //!   It then fails with "cached plan must not change result type" (0A000). The error responds to `Execute` instead of
 //!   `Bind` if `BindComplete` was sent already, as it can be in a long pipeline or before a write's separate `Execute`.
-//! - A first write omits its marker, with a warning, if a member runs the first release or the marker exceeds a size limit.
+//! - A first write omits its marker, with a warning, if the marker exceeds a size limit.
 //! - A table's own column takes precedence over a hidden column of the same name.
 //! - An RO that forwards writes applies its own `entry_bytes_max` too. Its sessions share one of the RW's connections.
 //!
 //! # Further causes of 40001
 //!
 //! - While a query lists shards, it saves the earlier bounds of those that lose entries, in up to 64 MiB. If they do not
-//!   fit, the node retries the query, and then fails it. Before log format 3, appends take that memory too.
+//!   fit, the node retries the query, and then fails it.
 //! - A query cannot save the bounds of a shard whose rows after the snapshot are evicted, so a deletion from it can fail
 //!   the query.
 //! - A range of `lsn` can fail once a shard has lost any rows since the snapshot, even rows outside the range.

@@ -19,7 +19,7 @@ use headwater_forward::Forwarder;
 use headwater_node::memory::Account;
 use headwater_node::{Admitted, Current, Gate, Operation, Origin, Read, Reply, Stop, Write};
 use headwater_protocol::commit::Commit;
-use headwater_protocol::status::{NodeReport, NodeStatus, Role as NodeRole};
+use headwater_protocol::status::{NodeStatus, Role as NodeRole};
 use headwater_protocol::text::Name;
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 use headwater_security::{Identity, Role};
@@ -235,9 +235,7 @@ impl Node {
             let reply = self.shared.current.call_across_roles(gate, &operation, origin, self.stop());
             let reply = self.wait(reply, false).await?;
             // An RW rejects strong reads at once while it lacks a lease. With forwarding, the client has no better node.
-            let is_behind = |error: &Error| {
-                matches!(error, Error::ReplicaBehind { .. }) && !error.is_history_unreadable()
-            };
+            let is_behind = |error: &Error| matches!(error, Error::ReplicaBehind { .. });
             let may_recover = self.forwards() && reply.error().is_some_and(is_behind);
             if !may_recover || self.wait(Box::pin(Forwarder::pause(origin.deadline)), false).await?.is_err() {
                 break reply;
@@ -304,11 +302,9 @@ impl Node {
 
     pub(crate) async fn status(&mut self) -> Result<NodeStatus, SqlError> {
         match self.ask(Sender::Endpoint, || Operation::Status).await? {
-            Reply::Status(json) => {
-                NodeReport::from_json(&json).map(|report| report.status).map_err(|error| {
-                    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
-                })
-            }
+            Reply::Status(json) => NodeStatus::from_json(&json).map_err(|error| {
+                SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("invalid node status: {error}"))
+            }),
             other => unreachable!("unexpected response to a status request: {other:?}"),
         }
     }

@@ -22,10 +22,9 @@ use headwater_protocol::ShardName;
 use headwater_protocol::text::Name;
 use serde::Serialize;
 
-use crate::decimal;
 use crate::error::{SqlError, sqlstate};
-use crate::hidden;
 use crate::value::{Kind, Value};
+use crate::{decimal, hidden};
 
 /// The prefix of all shards that only this endpoint uses.
 pub(crate) const RESERVED: &str = reserved::PREFIX;
@@ -127,14 +126,6 @@ impl Table {
             columns: STANDARD_COLUMNS.map(String::from),
             prefix: if is_native { String::new() } else { format!("{RESERVED}{schema}.{name}/") },
         }
-    }
-
-    /// Whether it equals [`Table::standard`]. It does not allocate.
-    pub(crate) fn is_standard(&self, schema: &str, name: &str) -> bool {
-        let parts: &[&str] =
-            if (schema, name) == (PUBLIC, CONSENSUS) { &[] } else { &[RESERVED, schema, ".", name, "/"] };
-        let rest = parts.iter().try_fold(self.prefix.as_str(), |rest, part| rest.strip_prefix(part));
-        rest == Some("") && self.shape == Shape::Log && self.columns == STANDARD_COLUMNS
     }
 
     /// The index of a column. One of its own takes precedence over a hidden one.

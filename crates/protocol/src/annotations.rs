@@ -1,4 +1,4 @@
-//! Facts about the cluster that are stored and distributed with the member list. Versions before 0.1.2 drop them.
+//! Facts about the cluster that are stored and distributed with the member list.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,6 @@ pub struct Annotations {
     /// The latest epoch whose loss an operator has acknowledged.
     pub acknowledged: Epoch,
     /// The permit of the latest RW that gave one (F25).
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_permit: Option<ElectionPermit>,
 }

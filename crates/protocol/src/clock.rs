@@ -49,8 +49,7 @@ pub struct ClockRecord {
     pub confirmed: bool,
     /// The latest periods, oldest first.
     pub misdated: Vec<Misdated>,
-    /// The ages by which entries expire while the wall clock is in doubt. Version 0.1.2 drops them.
-    #[doc(hidden)]
+    /// The ages by which entries expire while the wall clock is in doubt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed: Option<ObservedAges>,
 }

@@ -1,7 +1,7 @@
 //! How the [replication handshake](crate::replication) differs for an embedded replica.
 //!
 //! - It has no listener, so the `address` of its `hello` is [`ADDRESS`].
-//! - The `formats` of the `welcome` list the replica's id. An older RW lists only members, and must not be followed.
+//! - The `formats` of the `welcome` list the replica's id, which replicas of release db3af3b2 require.
 //! - In place of `checkpoint`, it sends a [`Selection`]. The RW responds with a [`LastRecord`](crate::LastRecord), and
 //!   then with a copy of those shards, as `headwater_shard_log::copy` specifies. The log continues after that record.
 //! - `shm_socket` names an abstract UNIX socket for this one handshake. To use shared memory, the replica connects to
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::Epoch;
+use crate::formats::Formats;
 use crate::replication::{Hello, ToRw};
 
 /// The address of every embedded replica. No node can have it.
@@ -35,6 +36,7 @@ impl Hello {
             cluster_id,
             keeps_log: false,
             pledged: Epoch::NONE,
+            formats: Formats::own(node),
         }
     }
 
@@ -62,7 +64,7 @@ pub struct Selection {
     prefixes: Vec<String>,
     /// How many of each shard's newest entries it keeps; `None` for all.
     pub newest: Option<NonZero<u64>>,
-    /// Whether the copy should have each shard's lowest seqno and size. An older RW ignores it.
+    /// Whether the copy should have each shard's lowest seqno and size.
     #[serde(default)]
     pub with_bounds: bool,
 }

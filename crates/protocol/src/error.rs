@@ -1,4 +1,4 @@
-use std::fmt::Display;
+mod codec;
 
 use thiserror::Error;
 
@@ -83,6 +83,46 @@ pub enum Error {
     /// The user lacks permission. The text says why.
     #[error("denied: {0}")]
     Denied(String),
+    /// A write to, or a watch of, a deleted shard.
+    #[error("invalid argument: {}", self.parts().1)]
+    ShardDeleted {
+        /// The shard's name, as it is displayed.
+        shard: Box<str>,
+        /// Its last head.
+        head: Seqno,
+        /// In a commit of several operations: the index of the one that failed.
+        operation: Option<u32>,
+    },
+    /// In a commit of several operations, one does not fit its shard.
+    #[error("invalid argument: {}", self.parts().1)]
+    OperationFailed {
+        /// The operation's index.
+        index: u32,
+        /// The shard's name, as it is displayed.
+        shard: Box<str>,
+        /// The cause.
+        why: Box<str>,
+    },
+    /// An append would exceed the memory quota. That persists until data is removed. The text has the figures.
+    #[error("overloaded: {}", self.parts().1)]
+    MemoryQuota(String),
+    /// The request id belongs to another write. The text says what became of that one.
+    #[error("invalid argument: {}", self.parts().1)]
+    IdReused(String),
+    /// A retry's receipt, if it had one, may have been dropped (I3).
+    #[error("outcome unknown: {}", self.parts().1)]
+    IdExpired,
+    /// A feed starts after changes that the log does not have. The text says why.
+    #[error("invalid argument: {}", self.parts().1)]
+    HistoryLost(String),
+    /// The node cannot read a history file. Use another node.
+    #[error("the node cannot meet the requested consistency level (applied LSN {applied}): {}", self.parts().1)]
+    HistoryUnreadable {
+        /// The node's applied LSN.
+        applied: Lsn,
+        /// The cause.
+        why: String,
+    },
 }
 
 fn not_writable(rw: &str) -> String {
@@ -93,125 +133,28 @@ fn not_writable(rw: &str) -> String {
     }
 }
 
-// `Error` is exhaustive and version 1 clients must decode it, so these texts mark the newer kinds of error.
-pub(crate) const SHARD_DELETED: &str = "the shard was deleted";
-pub(crate) const BEFORE_DELETED_HEAD: &str = " ended at seqno ";
-const AFTER_DELETED_HEAD: &str = "; to reuse the name, recreate it at a higher seqno";
-const MEMORY_QUOTA: &str = "the memory quota is exhausted";
-const UPGRADE_NEEDED: &str = "this write needs log format 2";
-const FORMAT_3_NEEDED: &str = "needs log format 3; run `headwater upgrade-format`";
-const FORMAT_4_NEEDED: &str = "needs log format 4; run `headwater upgrade-format`";
-const ID_REUSED: &str = "the request id was used for another write";
-const ID_EXPIRED: &str = "the request id has expired";
-const HISTORY_UNREADABLE: &str = "it cannot read its history";
-const HISTORY_LOST: &str = "the position is not in this cluster's history";
-
 impl Error {
-    /// The [`Error::InvalidArgument`] for a write to, or a watch of, a shard that was deleted with this head.
+    /// The error for a write to, or a watch of, a shard that was deleted with this head.
     pub fn shard_deleted(shard: &ShardName, head: Seqno) -> Error {
-        let shard = Name(shard.as_str());
-        Error::InvalidArgument(format!(
-            "{SHARD_DELETED}: {shard}{BEFORE_DELETED_HEAD}{head}{AFTER_DELETED_HEAD}"
-        ))
+        Error::ShardDeleted { shard: Name(shard.as_str()).to_string().into(), head, operation: None }
     }
 
-    /// Whether this is an [`Error::shard_deleted`].
-    pub fn is_shard_deleted(&self) -> bool {
-        matches!(self, Error::InvalidArgument(text) if text.starts_with(SHARD_DELETED))
+    /// The error of a commit whose operation at `index` does not fit its shard. `why` must not name the shard.
+    pub fn operation_failed(index: u32, shard: &ShardName, why: &str) -> Error {
+        Error::OperationFailed { index, shard: Name(shard.as_str()).to_string().into(), why: why.into() }
     }
 
-    /// The last head of the shard, if this is an [`Error::shard_deleted`].
-    pub fn deleted_head(&self) -> Option<Seqno> {
-        let Error::InvalidArgument(text) = self else { return None };
-        // From the end, because the shard's name can contain any text.
-        let (before, _) = text.strip_prefix(SHARD_DELETED)?.rsplit_once(AFTER_DELETED_HEAD)?;
-        Seqno::new(before.rsplit(' ').next()?.parse().ok()?).ok()
-    }
-
-    /// The [`Error::Overloaded`] for an append past the memory quota. It persists until data is removed.
-    pub fn memory_quota(detail: impl Display) -> Error {
-        Error::Overloaded(format!("{MEMORY_QUOTA}: {detail}"))
-    }
-
-    /// Whether this is an [`Error::memory_quota`].
-    pub fn is_memory_quota(&self) -> bool {
-        matches!(self, Error::Overloaded(text) if text.starts_with(MEMORY_QUOTA))
-    }
-
-    /// The [`Error::InvalidArgument`] for a write whose record some member could not read. `detail` names it.
-    pub fn upgrade_needed(detail: impl Display) -> Error {
-        Error::InvalidArgument(format!("{UPGRADE_NEEDED}: {detail}"))
-    }
-
-    /// The [`Error::InvalidArgument`] for a `feature` that needs the LSNs and times of entries.
-    pub fn needs_format_3(feature: &str) -> Error {
-        Error::InvalidArgument(format!("{feature} {FORMAT_3_NEEDED}"))
-    }
-
-    /// The [`Error::InvalidArgument`] for a request id on a log that cannot store it.
-    pub fn id_needs_format_4() -> Error {
-        Error::needs_format_4("a request id")
-    }
-
-    /// Like [`Error::needs_format_3`], for log format 4.
-    pub fn needs_format_4(feature: &str) -> Error {
-        Error::InvalidArgument(format!("{feature} {FORMAT_4_NEEDED}"))
-    }
-
-    /// The [`Error::InvalidArgument`] for a request id whose receipt is for other contents.
-    pub fn id_reused() -> Error {
-        Error::InvalidArgument(format!("{ID_REUSED}; this one was not executed"))
-    }
-
-    /// Whether this is an [`Error::id_reused`].
-    pub fn is_id_reused(&self) -> bool {
-        matches!(self, Error::InvalidArgument(text) if text.starts_with(ID_REUSED))
-    }
-
-    /// The [`Error::Unknown`] for a retry whose receipt, if it had one, may have been dropped.
-    pub fn id_expired() -> Error {
-        Error::Unknown(format!(
-            "{ID_EXPIRED}: too many writes have followed its first attempt. Read the shard before you repeat it"
-        ))
-    }
-
-    /// Whether this is an [`Error::id_expired`].
-    pub fn is_id_expired(&self) -> bool {
-        matches!(self, Error::Unknown(text) if text.starts_with(ID_EXPIRED))
-    }
-
-    /// The [`Error::InvalidArgument`] for a feed that starts after changes that the log does not have.
-    pub fn history_lost(why: impl Display) -> Error {
-        Error::InvalidArgument(format!(
-            "{HISTORY_LOST}: {why}. Discard the feed's results and start from the beginning"
-        ))
-    }
-
-    /// Whether this is an [`Error::history_lost`].
-    pub fn is_history_lost(&self) -> bool {
-        matches!(self, Error::InvalidArgument(text) if text.starts_with(HISTORY_LOST))
-    }
-
-    /// Whether the request needs a later log format.
-    pub fn is_upgrade_needed(&self) -> bool {
-        let Error::InvalidArgument(text) = self else { return false };
-        text.starts_with(UPGRADE_NEEDED) || text.ends_with(FORMAT_3_NEEDED) || text.ends_with(FORMAT_4_NEEDED)
-    }
-
-    /// The [`Error::ReplicaBehind`] of a node that cannot read a history file. Clients then try another node.
-    pub fn history_unreadable(applied: Lsn, why: impl Display) -> Error {
-        Error::ReplicaBehind { applied, why: format!("{HISTORY_UNREADABLE}: {why}") }
-    }
-
-    /// Whether this is an [`Error::history_unreadable`].
-    pub fn is_history_unreadable(&self) -> bool {
-        matches!(self, Error::ReplicaBehind { why, .. } if why.starts_with(HISTORY_UNREADABLE))
+    /// Removes the shard's name from an error that a receipt can hold (X5).
+    pub fn erase_shard_name(&mut self) {
+        if let Error::ShardDeleted { shard, .. } | Error::OperationFailed { shard, .. } = self {
+            *shard = "(erased)".into();
+        }
     }
 
     /// Whether the operation may have happened.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Error::Unknown(_) => ErrorKind::Indeterminate,
+            Error::Unknown(_) | Error::IdExpired => ErrorKind::Indeterminate,
             _ => ErrorKind::Determinate,
         }
     }
@@ -221,69 +164,12 @@ impl Error {
         matches!(
             self,
             Error::Overloaded(_)
+                | Error::MemoryQuota(_)
+                | Error::HistoryUnreadable { .. }
                 | Error::DiskFull
                 | Error::ReplicaBehind { .. }
                 | Error::Stopping
                 | Error::TooFewReplicas { .. }
         )
-    }
-
-    /// The error's code on the wire and its name in `--json` output.
-    pub fn code(&self) -> (u16, &'static str) {
-        match self {
-            Error::Overloaded(_) => (1, "overloaded"),
-            Error::DiskFull => (2, "disk-full"),
-            Error::NotWritable { .. } => (3, "not-writable"),
-            Error::ReplicaBehind { .. } => (4, "replica-behind"),
-            Error::InvalidArgument(_) => (5, "invalid-argument"),
-            Error::UnknownShard => (6, "unknown-shard"),
-            Error::CutAboveHead { .. } => (7, "cut-above-head"),
-            Error::NotEmpty { .. } => (8, "not-empty"),
-            Error::TooFarBack { .. } => (9, "too-far-back"),
-            Error::Stopping => (10, "stopping"),
-            Error::Unknown(_) => (11, "unknown"),
-            Error::TooFewReplicas { .. } => (12, "too-few-replicas"),
-            Error::Denied(_) => (13, "denied"),
-        }
-    }
-
-    /// The number and the text that go with the code on the wire.
-    pub(crate) fn parts(&self) -> (u64, &str) {
-        match self {
-            Error::Overloaded(text)
-            | Error::InvalidArgument(text)
-            | Error::Unknown(text)
-            | Error::Denied(text) => (0, text),
-            Error::NotWritable { rw } => (0, rw),
-            Error::ReplicaBehind { applied, why } => (applied.get(), why),
-            Error::CutAboveHead { head: seqno }
-            | Error::NotEmpty { head: seqno }
-            | Error::TooFarBack { lo: seqno } => (seqno.get(), ""),
-            Error::TooFewReplicas { attached, needed } => {
-                (u64::from(*attached) | u64::from(*needed) << 32, "")
-            }
-            Error::DiskFull | Error::UnknownShard | Error::Stopping => (0, ""),
-        }
-    }
-
-    pub(crate) fn from_parts(code: u16, number: u64, text: String) -> Option<Error> {
-        let seqno = || Seqno::new(number).ok();
-        Some(match code {
-            1 => Error::Overloaded(text),
-            2 => Error::DiskFull,
-            3 => Error::NotWritable { rw: text },
-            4 => Error::ReplicaBehind { applied: Lsn::new(number), why: text },
-            5 => Error::InvalidArgument(text),
-            6 => Error::UnknownShard,
-            7 => Error::CutAboveHead { head: seqno()? },
-            8 => Error::NotEmpty { head: seqno()? },
-            9 => Error::TooFarBack { lo: seqno()? },
-            10 => Error::Stopping,
-            11 => Error::Unknown(text),
-            // The cast takes the low half.
-            12 => Error::TooFewReplicas { attached: number as u32, needed: (number >> 32) as u32 },
-            13 => Error::Denied(text),
-            _ => return None,
-        })
     }
 }

@@ -146,13 +146,11 @@ impl FeedBatch {
     }
 
     /// Whether it ends at a [clean](Cursor::is_clean) position.
-    #[doc(hidden)]
     pub fn is_clean(&self) -> bool {
         self.position.cursor.is_clean()
     }
 
     /// Takes the changes of the following batch, if the positions of all changes then stay valid.
-    #[doc(hidden)]
     pub fn merge(&mut self, next: &mut FeedBatch) -> bool {
         let fits =
             self.position.log == next.position.log && self.accepted == next.accepted && next.is_clean();

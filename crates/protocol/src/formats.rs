@@ -1,6 +1,6 @@
-//! The log formats that nodes can read. The RW writes a record only if every node can read its format.
+//! The log formats. A node writes the newest, and reads all.
 //!
-//! Nodes exchange them in the JSON field `formats`, which version 0.1.0 ignores:
+//! Nodes report the newest that each reads in the JSON field `formats`:
 //!
 //! | JSON object | Nodes in `formats` |
 //! | --- | --- |
@@ -12,22 +12,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::annotations::Annotations;
-use crate::status::LogPosition;
-
-/// The log format that every version reads.
+/// The log format of appends, truncates and epochs.
 pub const FIRST: u32 = 1;
 /// The log format that adds commit records and tombstones.
 pub const COMMITS: u32 = 2;
 /// The log format in which entries keep their [`EntryMeta`](crate::EntryMeta).
 pub const ENTRY_META: u32 = 3;
-/// The log format in which each new epoch has a random [id](crate::EpochStart::id).
+/// The log format in which each new epoch has a random [id](crate::EpochStart::id), and a record can have a
+/// [receipt](crate::receipt).
 pub const EPOCH_IDS: u32 = 4;
-/// The log format in which a record can have a [receipt](crate::receipt).
-pub const RECEIPTS: u32 = 4;
-/// The first format in which feed positions record their prefix.
-pub const FEED_PREFIXES: u32 = 4;
-/// The newest log format that this program reads.
+/// The log format that this program writes.
 pub const NEWEST: u32 = EPOCH_IDS;
 
 /// The newest log format that each node is known to read.
@@ -54,45 +48,5 @@ impl Formats {
 impl FromIterator<(Uuid, u32)> for Formats {
     fn from_iter<I: IntoIterator<Item = (Uuid, u32)>>(nodes: I) -> Formats {
         Formats(nodes.into_iter().filter(|(_, format)| *format > FIRST).collect())
-    }
-}
-
-/// A JSON object of version 0.1.0, extended by the fields of later versions.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct WithFormats<T> {
-    /// The object's other fields.
-    #[serde(flatten)]
-    pub value: T,
-    /// Empty if the field is absent.
-    #[serde(default, skip_serializing_if = "Formats::is_empty")]
-    pub formats: Formats,
-    /// Empty unless the object has a member list.
-    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
-    pub annotations: Annotations,
-    /// With an RO's replication position: the last write that it has applied, if any (F23).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_write: Option<LogPosition>,
-    /// With a promotion: the part of the lease wait that has already passed (E3).
-    #[doc(hidden)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub waited_ms: Option<u64>,
-}
-
-impl<T> WithFormats<T> {
-    /// Adds `formats` to `value`, which must serialize as an object.
-    pub fn new(value: T, formats: Formats) -> WithFormats<T> {
-        WithFormats { value, formats, annotations: Annotations::default(), last_write: None, waited_ms: None }
-    }
-
-    /// Another object with the same extensions.
-    pub fn with<U>(&self, value: U) -> WithFormats<U> {
-        let (formats, annotations) = (self.formats.clone(), self.annotations.clone());
-        WithFormats { value, formats, annotations, last_write: self.last_write, waited_ms: self.waited_ms }
-    }
-}
-
-impl<T> From<T> for WithFormats<T> {
-    fn from(value: T) -> WithFormats<T> {
-        WithFormats::new(value, Formats::default())
     }
 }

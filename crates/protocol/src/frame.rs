@@ -33,7 +33,7 @@ pub const CLIENT: [u8; 8] = *b"HDWTRCLI";
 /// The preamble's first bytes on a replication connection.
 pub const REPLICATION: [u8; 8] = *b"HDWTRREP";
 /// The versions of both protocols that this program supports.
-pub const VERSIONS: Versions = Versions { oldest: 1, newest: 4 };
+pub const VERSIONS: Versions = Versions { oldest: 4, newest: 4 };
 
 /// Preamble flag: a client will authenticate, or a node requires authentication.
 pub const LOGIN: u8 = 1;
@@ -52,8 +52,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The newest version that both sides support. A release that also supports the previous version can
-    /// therefore be rolled out node by node.
+    /// The newest version that both sides support.
     pub fn common(self, other: Versions) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -71,7 +70,7 @@ impl fmt::Display for Versions {
 }
 
 /// Bytes of kind and id, which the length word counts.
-pub(crate) const FRAME_FIXED_BYTES: usize = 1 + 8;
+const FRAME_FIXED_BYTES: usize = 1 + 8;
 
 /// The preamble for a protocol, with no flags set in byte [`FLAGS_AT`].
 pub fn opening(protocol: [u8; 8]) -> [u8; OPENING_BYTES] {
@@ -79,14 +78,6 @@ pub fn opening(protocol: [u8; 8]) -> [u8; OPENING_BYTES] {
     bytes[..8].copy_from_slice(&protocol);
     bytes[8..10].copy_from_slice(&VERSIONS.newest.to_le_bytes());
     bytes[10..12].copy_from_slice(&VERSIONS.oldest.to_le_bytes());
-    bytes
-}
-
-/// A node's preamble in response to a peer that supports `theirs`. It offers nothing newer than their common
-/// version, so an older peer receives the bytes that it knows.
-pub fn opening_for(protocol: [u8; 8], theirs: Versions) -> [u8; OPENING_BYTES] {
-    let mut bytes = opening(protocol);
-    bytes[8..10].copy_from_slice(&VERSIONS.common(theirs).unwrap_or(VERSIONS.newest).to_le_bytes());
     bytes
 }
 

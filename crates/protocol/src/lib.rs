@@ -7,7 +7,6 @@
 //! of the memory that they share ([`regions`]).
 //!
 //! Each value has one encoding. Decoding never panics, and trusts no length before the bytes have arrived.
-//! Versions are negotiated, not translated.
 
 pub mod limits;
 mod lsn;
@@ -28,7 +27,6 @@ pub mod annotations;
 pub mod clock;
 pub mod request;
 pub mod response;
-pub mod v2;
 pub mod frame;
 pub mod replication;
 pub mod embedded;

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::annotations::Annotations;
 use crate::clock::ClockRecord;
-use crate::replication::Members;
+use crate::replication::{MemberList, Members};
 use crate::{CommitMode, Epoch, LastRecord, Lsn};
 
 /// A promise to one promotion attempt. A node promises each epoch to at most one attempt (F5).
@@ -33,12 +34,18 @@ pub enum Order {
         handed_out: Lsn,
         /// The latest member list among the nodes that promised.
         members: Members,
+        /// What the promotion adds to that list's annotations (F23).
+        #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+        annotations: Annotations,
+        /// The part of the lease wait that has already passed (E3).
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        waited_ms: Option<u64>,
     },
     /// To an RO: the attempt was aborted before any node was promoted, so the previous promise applies again.
     /// A later request to promise this attempt is rejected.
     Release(Pledge),
     /// To an RO that follows the list's epoch: persist it. To the RW of an earlier epoch: it is superseded.
-    Members(Members),
+    Members(MemberList),
     /// To the RW: remove a member that will never return.
     Forget {
         /// Its name, address or id.
@@ -48,17 +55,6 @@ pub enum Order {
     Follow {
         /// Its address.
         rw: String,
-    },
-}
-
-/// A control command that the exhaustive [`Order`] lacks. It has the same tag and acknowledgement.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(tag = "order", rename_all = "kebab-case")]
-pub enum AdminCommand {
-    /// To the RW: raise the log format, and respond once that is committed. It is safe to repeat.
-    UpgradeFormat {
-        /// The new format.
-        format: u32,
     },
     /// To the RW: its wall clock is right, so entries may expire by it (T5).
     ConfirmClock,

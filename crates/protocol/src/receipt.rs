@@ -2,7 +2,6 @@
 //!
 //! `docs/internals/formats.md` has their encoding.
 
-mod errors;
 mod fingerprint;
 pub mod producer;
 
@@ -10,17 +9,12 @@ use bytes::{Buf, BufMut, Bytes};
 
 pub use self::fingerprint::Fingerprint;
 use crate::commit::Effect;
-use crate::limits::COMMIT_OPERATIONS_MAX;
-use crate::v2::{effect, put_effect};
+use crate::response::{effect, put_effect};
 use crate::wire::Fields;
-use crate::{Error, Malformed, Seqno};
-pub use errors::{erase_shard_name, id_used_by, operation_failed, shard_of_receipt, unguarded_fingerprint};
+use crate::{Error, Lsn, Malformed, Seqno};
 
 /// The name under which a commit record holds its receipt. Clients cannot write to it.
 pub const SHARD: &str = "@pg/.id";
-
-/// A reader of log format 3 rejects a record with a receipt and more steps than this.
-pub const FORMAT_3_STEPS_MAX: usize = COMMIT_OPERATIONS_MAX - 2;
 
 /// The origin of an id. Each kind has its own memory, so that generated ids do not displace chosen ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -166,11 +160,21 @@ impl WriteResult {
                 let text = str::from_utf8(&text).map_err(|_| Malformed::NotUtf8)?;
                 let error = Error::from_parts(code, number, text.into());
                 WriteResult::Error(
-                    error.filter(|error| error.parts() == (number, text)).ok_or(unknown)?.into(),
+                    error.filter(|error| error.parts() == (number, text.into())).ok_or(unknown)?.into(),
                 )
             }
             _ => return Err(unknown),
         };
         f.end().map(|()| result)
+    }
+
+    /// The error for another write with the request id of this result, whose receipt is at `lsn`.
+    pub fn id_reused(&self, lsn: Lsn) -> Error {
+        Error::IdReused(match self {
+            WriteResult::One(_) | WriteResult::Commit(_) => {
+                format!("The other one committed at LSN {lsn}; use a new id only to write again")
+            }
+            _ => "The other one failed and wrote nothing; use a new id to try again".into(),
+        })
     }
 }

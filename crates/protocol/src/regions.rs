@@ -11,9 +11,6 @@
 /// The number of words reserved for the transport at the start of every region.
 pub const BELL_WORDS: usize = 8;
 
-/// The size of a probe link's region, in words.
-pub const PROBE_WORDS: usize = 512;
-
 /// The ids of the regions on a link.
 pub mod region {
     /// On the RO: control words and the ring buffer. The RW writes.
@@ -22,18 +19,15 @@ pub mod region {
     pub const TIMESTAMPS: u32 = 2;
     /// On the RW: one RO's progress. That RO writes.
     pub const PROGRESS: u32 = 3;
-    /// On the RW, for a probe link: [`PROBE_WORDS`](super::PROBE_WORDS) zero words. The prober reads.
-    pub const PROBE: u32 = 4;
 }
 
 /// The log region: control words in the first page, then the ring buffer.
 ///
-/// The RW posts each shipment in this order. Only a link with a node that predates [`log::UNORDERED`] depends on it.
+/// The RW posts each shipment in this order. No replica depends on the order in which the writes are placed (S1).
 ///
 /// 1. The log bytes.
 /// 2. The words from `FRESH_LSN` to `FINAL_TAIL`, if a heartbeat is due.
-/// 3. The words from `EPOCH` to `AWAITED`, in one write. At shutdown, `STATE` and `AWAITED` follow in a
-///    second write.
+/// 3. The words from `EPOCH` to `AWAITED`, in one write.
 /// 4. `CLOCK_ECHO` and `CLOCK`, if a heartbeat is due.
 /// 5. The doorbell.
 ///
@@ -86,9 +80,10 @@ pub mod log {
 
     const _: () = assert!(FINAL_TAIL < RING);
 
-    /// A bit of [`AWAITED`]: the RW writes the words from [`FRESH_LSN`] to [`FINAL_TAIL`].
+    /// A bit of [`AWAITED`]: the RW writes the words from [`FRESH_LSN`] to [`FINAL_TAIL`]. It is always set, because replicas of
+    /// release db3af3b2 check it.
     pub const UNORDERED: u64 = 1 << 63;
-    /// A bit of [`AWAITED`]: the RW writes [`READ_LEASE_US`]. One without [`UNORDERED`] does so before [`EPOCH`], if at all.
+    /// A bit of [`AWAITED`]: the RW writes [`READ_LEASE_US`].
     pub const READ_LEASES: u64 = 1 << 62;
     /// A bit of [`AWAITED`]: the RW may delay shipments, unless [`DEMAND`](super::progress::DEMAND) changes (S7).
     pub const PACED: u64 = 1 << 61;

@@ -18,7 +18,6 @@
 //! - A message is one object. Its field `say` is the variant of [`ToRw`] or [`ToRo`], in kebab-case. The
 //!   other fields are those of the variant or its struct. [`Refusal`] and [`Transport`] are kebab-case
 //!   strings.
-//! - `hello` and `welcome` also have the field [`formats`](crate::formats).
 //! - LSNs, epochs and checksums are 64-bit integers, so a parser must not read them as doubles.
 //! - Ids, addresses and the commit mode are strings. `None` is `null`.
 //!
@@ -32,12 +31,11 @@
 //!   their regions over the handshake's TCP connection.
 //!
 //! `headwater_rdma` specifies the traffic from there on, and [`regions`](crate::regions) what each side
-//! exports. After `probe`, the RW exports only the probe region, and closes the link within [`STEP_MAX`].
+//! exports.
 //!
 //! # Standby links
 //!
-//! If `welcome` has `"standby": true`, a `probe` with the same field opens a link with the regions of an attach, and each
-//! side also exports region 5.
+//! A `probe` opens a link with the regions of an attach, and each side also exports region 5.
 //! Both sides then prove the link, as `proof.rs` in `headwater_rdma` specifies. The RW ships nothing on it until a later
 //! handshake sends `attach` with the link's token in the field `link`. It closes an unused one after 60 s.
 //!
@@ -55,7 +53,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use self::standby::Fabric;
+use crate::annotations::Annotations;
+use crate::formats::Formats;
 use crate::limits::{CLUSTER_NAME_BYTES_MAX, SEGMENT_BYTES};
+use crate::status::LogPosition;
 use crate::{CommitMode, Epoch, EpochStart, History, LastRecord, Lsn};
 
 /// The timeout for each step of the handshake. There are two exceptions: an RO waits 1 s for the connection
@@ -78,10 +80,13 @@ pub enum ToRw {
     Hello(Hello),
     /// Requests a link for replication.
     Attach(Attach),
-    /// Requests a link that only tests a transport.
+    /// Requests a standby link.
     Probe {
         /// The transport.
         transport: Transport,
+        /// It must be true.
+        #[serde(default)]
+        standby: bool,
     },
     /// Requests the newest checkpoint, because the RO is behind the start of the RW's log. Can resume a
     /// partial download.
@@ -115,6 +120,9 @@ pub struct Hello {
     pub keeps_log: bool,
     /// The epoch that it has promised. It follows no earlier one.
     pub pledged: Epoch,
+    /// The newest log format that it reads.
+    #[serde(default, skip_serializing_if = "Formats::is_empty")]
+    pub formats: Formats,
 }
 
 /// A cluster member: a voter, which keeps a log and can be the RW or be promoted.
@@ -170,6 +178,26 @@ impl Members {
     }
 }
 
+/// The members and what the RW keeps with them, as nodes store and send it.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct MemberList {
+    /// In JSON, its fields are at the top level.
+    #[serde(flatten)]
+    pub members: Members,
+    /// The newest log format that each member reads.
+    #[serde(default, skip_serializing_if = "Formats::is_empty")]
+    pub formats: Formats,
+    /// What else outlasts an RW.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
+}
+
+impl From<Members> for MemberList {
+    fn from(members: Members) -> MemberList {
+        MemberList { members, ..MemberList::default() }
+    }
+}
+
 /// An RO's replication position (E1).
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ReplicationPosition {
@@ -189,6 +217,12 @@ pub struct Attach {
     pub transport: Transport,
     /// Why no better transport is used; empty if there is none.
     pub why: String,
+    /// The last write that it has applied, if any (F23).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<LogPosition>,
+    /// The token of the standby link to use, instead of a new link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<Uuid>,
 }
 
 /// A link's transport.
@@ -278,9 +312,37 @@ pub struct Welcome {
     pub verbs: Vec<SocketAddr>,
     /// Why `verbs` is empty, if it is.
     pub no_verbs: String,
+    /// Absent if the RW is not meant to use RDMA, because it has no device or the setting is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fabric: Option<Fabric>,
+    /// Always true. Replicas of release db3af3b2 request standby links only then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+    /// See [`MemberList::formats`]. For an embedded replica, it lists that replica instead.
+    #[serde(default, skip_serializing_if = "Formats::is_empty")]
+    pub formats: Formats,
+    /// See [`MemberList::annotations`].
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl Welcome {
+    /// The member list with its formats and annotations.
+    pub fn member_list(&self) -> MemberList {
+        MemberList {
+            members: self.members.clone(),
+            formats: self.formats.clone(),
+            annotations: self.annotations.clone(),
+        }
+    }
+
+    /// The inverse of [`Welcome::member_list`].
+    pub fn set_member_list(&mut self, list: MemberList) {
+        self.members = list.members;
+        self.formats = list.formats;
+        self.annotations = list.annotations;
+    }
+
     /// Describes the first invalid value, or returns `None` if all are valid. Does not check the layout of
     /// the timestamp table.
     pub fn why_invalid(&self) -> Option<String> {
@@ -323,8 +385,7 @@ pub enum Refusal {
     OtherCluster,
     /// The RO's history is not a prefix of the RW's (E1).
     Diverged,
-    /// The message is invalid, the RW has no checkpoint to send, or the RO cannot read the log's format. The
-    /// RW checks the format at `hello` if the RO keeps a log, and otherwise at `attach` or `checkpoint`.
+    /// The message is invalid, or the RW has no checkpoint to send.
     Invalid,
     /// The RW is stopping.
     Stopping,

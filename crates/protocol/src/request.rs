@@ -1,14 +1,22 @@
 //! Client requests.
 
+mod codec;
 mod peek;
 
-use std::time::Duration;
+use bytes::Bytes;
 
-use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::frame::{FRAME_FIXED_BYTES, put_frame_start};
-use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
-use crate::{CommitMode, Consistency, Lsn, Malformed, Seqno, ShardName};
+use crate::commit::Commit;
+use crate::feed::FeedStart;
+use crate::forwarding::Hop;
+#[cfg(doc)]
+use crate::limits::HEADS_MAX;
+use crate::request_id::WriteAttempt;
+#[cfg(doc)]
+use crate::response::Response;
+use crate::retention::RetentionPolicy;
+use crate::shard_write::ShardWrite;
+use crate::{CommitMode, Consistency, Lsn, Seqno, ShardName};
+pub(crate) use codec::{own, put_data};
 pub use peek::PeekedRead;
 
 /// A request with its id and deadline.
@@ -22,7 +30,7 @@ pub struct RequestFrame {
     pub request: Request,
 }
 
-/// The shard operations and the administrative requests.
+/// Any request. Each can also get an error as its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// The entry with the largest seqno.
@@ -94,7 +102,7 @@ pub enum Request {
         /// The first entry wanted.
         from: Seqno,
     },
-    /// Ends a watch. The response, [`Response::WatchEnded`](crate::response::Response::WatchEnded), has the
+    /// Ends a watch. The response, [`Response::WatchEnded`], has the
     /// watch's request id.
     Unwatch {
         /// The watch's request id.
@@ -104,194 +112,117 @@ pub enum Request {
     Status,
     /// JSON of an [`Order`](crate::order::Order).
     Order(Bytes),
-}
-
-pub(crate) mod kind {
-    pub(super) const HEAD: u8 = 1;
-    pub(super) const SCAN: u8 = 2;
-    pub(super) const SHARDS: u8 = 3;
-    pub(super) const COMPARE_AND_SET: u8 = 4;
-    pub(super) const BEGIN: u8 = 5;
-    pub(super) const TRUNCATE: u8 = 6;
-    pub(super) const WATCH: u8 = 7;
-    pub(super) const UNWATCH: u8 = 8;
-    pub(super) const STATUS: u8 = 9;
-    pub(super) const ORDER: u8 = 10;
-    /// The bit that requests entry metadata.
-    pub(crate) const WITH_META: u8 = 64;
-}
-
-impl RequestFrame {
-    /// Appends the frame to `out`.
-    pub fn encode(&self, out: &mut BytesMut) {
-        let kind = match &self.request {
-            Request::Head { .. } => kind::HEAD,
-            Request::Scan { .. } => kind::SCAN,
-            Request::Shards { .. } => kind::SHARDS,
-            Request::CompareAndSet { .. } => kind::COMPARE_AND_SET,
-            Request::Begin { .. } => kind::BEGIN,
-            Request::Truncate { .. } => kind::TRUNCATE,
-            Request::Watch { .. } => kind::WATCH,
-            Request::Unwatch { .. } => kind::UNWATCH,
-            Request::Status => kind::STATUS,
-            Request::Order(_) => kind::ORDER,
-        };
-        let start = out.len();
-        put_frame_start(out, kind, self.id, 0);
-        out.put_u32_le(self.deadline_ms);
-        match &self.request {
-            Request::Head { shard, consistency } => {
-                put_consistency(out, *consistency);
-                put_name(out, shard);
-            }
-            Request::Scan { shard, from, limit, bytes_max, consistency } => {
-                put_consistency(out, *consistency);
-                put_name(out, shard);
-                out.put_u64_le(from.get());
-                out.put_u32_le(*limit);
-                out.put_u32_le(*bytes_max);
-            }
-            Request::Shards { prefix, after, limit, consistency } => {
-                put_consistency(out, *consistency);
-                put_text(out, prefix);
-                put_text(out, after);
-                out.put_u32_le(*limit);
-            }
-            Request::CompareAndSet { shard, expected, data, commit } => {
-                put_commit_mode(out, *commit);
-                put_name(out, shard);
-                put_optional_seqno(out, *expected);
-                put_data(out, data);
-            }
-            Request::Begin { shard, seqno, data, commit } => {
-                put_commit_mode(out, *commit);
-                put_name(out, shard);
-                out.put_u64_le(seqno.get());
-                put_data(out, data);
-            }
-            Request::Truncate { shard, cut, commit } => {
-                put_commit_mode(out, *commit);
-                put_name(out, shard);
-                out.put_u64_le(cut.get());
-            }
-            Request::Watch { shard, from } => {
-                put_name(out, shard);
-                out.put_u64_le(from.get());
-            }
-            Request::Unwatch { watch } => out.put_u64_le(*watch),
-            Request::Status => {}
-            Request::Order(json) => put_data(out, json),
-        }
-        let length = u32::try_from(out.len() - start - 4).expect("a request is bounded by FRAME_BYTES_MAX");
-        debug_assert!(length as usize >= FRAME_FIXED_BYTES);
-        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-    }
-
-    /// Reads the frame of that kind, id and body (see [`frame::split`](crate::frame::split)).
-    pub fn decode(kind: u8, id: u64, body: Bytes) -> Result<RequestFrame, Malformed> {
-        let mut f = Fields(body);
-        let deadline_ms = f.u32()?;
-        let request = match kind {
-            kind::HEAD => {
-                let consistency = consistency(&mut f)?;
-                Request::Head { shard: f.name()?, consistency }
-            }
-            kind::SCAN => {
-                let consistency = consistency(&mut f)?;
-                Request::Scan {
-                    shard: f.name()?,
-                    from: f.seqno()?,
-                    limit: f.u32()?,
-                    bytes_max: f.u32()?,
-                    consistency,
-                }
-            }
-            kind::SHARDS => {
-                let consistency = consistency(&mut f)?;
-                Request::Shards { prefix: f.text()?, after: f.text()?, limit: f.u32()?, consistency }
-            }
-            kind::COMPARE_AND_SET => {
-                let commit = commit_mode(&mut f)?;
-                let (shard, expected, data) = (f.name()?, f.optional_seqno()?, own(&f.data()?));
-                Request::CompareAndSet { shard, expected, data, commit }
-            }
-            kind::BEGIN => {
-                let commit = commit_mode(&mut f)?;
-                Request::Begin { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?), commit }
-            }
-            kind::TRUNCATE => {
-                let commit = commit_mode(&mut f)?;
-                Request::Truncate { shard: f.name()?, cut: f.seqno()?, commit }
-            }
-            kind::WATCH => Request::Watch { shard: f.name()?, from: f.seqno()? },
-            kind::UNWATCH => Request::Unwatch { watch: f.u64()? },
-            kind::STATUS => Request::Status,
-            kind::ORDER => Request::Order(own(&f.data()?)),
-            code => return Err(Malformed::Unknown { what: "request", code: code.into() }),
-        };
-        f.end()?;
-        Ok(RequestFrame { id, deadline_ms, request })
-    }
-}
-
-/// An allocation of its own: an entry lives long and must not pin the connection's read buffer.
-pub(crate) fn own(data: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(data)
-}
-
-pub(crate) fn put_data(out: &mut BytesMut, data: &Bytes) {
-    out.put_u32_le(
-        u32::try_from(data.len()).expect("an entry is checked against its bound before it is sent"),
-    );
-    out.put_slice(data);
-}
-
-pub(crate) fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
-    let (code, number) = match consistency {
-        Consistency::Strong => (0, 0),
-        Consistency::AtLeast(lsn) => (1, lsn.get()),
-        Consistency::Bounded(age) => (2, u64::try_from(age.as_micros()).unwrap_or(u64::MAX)),
-        Consistency::Eventual => (3, 0),
-    };
-    out.put_u8(code);
-    out.put_u64_le(number);
-}
-
-pub(crate) fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
-    consistency_of(f.u8()?, f.u64()?)
-}
-
-#[inline]
-fn consistency_of(code: u8, number: u64) -> Result<Consistency, Malformed> {
-    Ok(match code {
-        0 if number == 0 => Consistency::Strong,
-        1 => Consistency::AtLeast(Lsn::new(number)),
-        2 => Consistency::Bounded(Duration::from_micros(number)),
-        3 if number == 0 => Consistency::Eventual,
-        code => return Err(Malformed::Unknown { what: "consistency", code: code.into() }),
-    })
-}
-
-pub(crate) fn put_commit_mode(out: &mut BytesMut, commit: Option<CommitMode>) {
-    let kind = match commit {
-        None => 0,
-        Some(CommitMode::Local) => 1,
-        Some(CommitMode::Received(_)) => 2,
-        Some(CommitMode::Flushed(_)) => 3,
-        Some(CommitMode::Applied(_)) => 4,
-    };
-    out.put_u8(kind);
-    out.put_u8(commit.unwrap_or_default().replicas());
-}
-
-pub(crate) fn commit_mode(f: &mut Fields) -> Result<Option<CommitMode>, Malformed> {
-    let mode = match (f.u8()?, f.u8()?) {
-        (0, 0) => return Ok(None),
-        (1, 0) => CommitMode::Local,
-        (2, replicas) => CommitMode::Received(replicas),
-        (3, replicas) => CommitMode::Flushed(replicas),
-        (4, replicas) => CommitMode::Applied(replicas),
-        (kind, _) => return Err(Malformed::Unknown { what: "commit mode", code: kind.into() }),
-    };
-    Ok(Some(mode.checked()?))
+    /// An atomic commit. The response is [`Response::Commit`].
+    Commit {
+        /// The conditions and operations.
+        commit: Commit,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// The state of several shards at one LSN. The response is [`Response::Heads`].
+    Heads {
+        /// Up to [`HEADS_MAX`] shards.
+        shards: Vec<ShardName>,
+        /// Whether to return each head's data. The request then fails if their total
+        /// size exceeds [`HEADS_BYTES_MAX`](crate::limits::HEADS_BYTES_MAX).
+        with_data: bool,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// A shard's last entries, ascending. The response is a scan, whose `more` says that a limit
+    /// left out earlier entries.
+    Tail {
+        /// The shard.
+        shard: ShardName,
+        /// The maximum number of entries.
+        limit: u32,
+        /// The maximum data size. The head is returned whatever its size.
+        bytes_max: u32,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// Bounds and sizes of shards, in name order. The response is [`Response::List`].
+    List {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Names after this one; empty for the first page.
+        after: String,
+        /// The maximum number of shards.
+        limit: u32,
+        /// Whether to include tombstones.
+        with_deleted: bool,
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// The state of every shard with a prefix, and then of each that changes, as a stream of
+    /// [`Response::Changed`]. It ends like a watch.
+    WatchPrefix {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+    },
+    /// A head, scan, tail, heads, watch or prefix watch whose responses may be
+    /// [`Response::WithMeta`]. A node refuses any other. Wrapping it again does not change its encoding.
+    WithMeta(Box<Request>),
+    /// The changes under a prefix in commit order, as a stream of [`Response::Feed`]. It ends
+    /// like a watch.
+    Feed {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Where it starts.
+        start: Box<FeedStart>,
+        /// How current the node must be at the start.
+        consistency: Consistency,
+    },
+    /// Replaces the retention policy of a prefix. The response is that of a commit, without effects if nothing changed.
+    SetRetention {
+        /// The policy.
+        policy: Box<RetentionPolicy>,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// Like [`Request::SetRetention`], to remove a policy.
+    RemoveRetention {
+        /// The policy's prefix.
+        prefix: String,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// The policies that concern the user's shards. The response is [`Response::Retention`].
+    /// Release db3af3b2 omits their tombstone ages without [`Request::WithMeta`].
+    Retention {
+        /// The consistency level.
+        consistency: Consistency,
+    },
+    /// A write to one shard. The response is a `Committed` or `Truncated`, or a commit's conflict.
+    WriteShard {
+        /// The write.
+        write: ShardWrite,
+        /// The commit mode; `None` selects the RW's default.
+        mode: Option<CommitMode>,
+    },
+    /// A write with a request id. Its response may be a [`Response::Recorded`]. It cannot be nested.
+    WithId(Box<(WriteAttempt, Request)>),
+    /// The end of the RW's log, for [`WriteAttempt::since`]. The response is that of a commit without effects.
+    LogEnd,
+    /// A feed or a prefix watch with [marks](Response::Mark). A connection can have one. It needs access to the
+    /// whole prefix.
+    View {
+        /// The prefix of the names; empty for all.
+        prefix: String,
+        /// Where the feed starts; `None` selects a prefix watch.
+        start: Option<Box<FeedStart>>,
+        /// How current the node must be at the start.
+        consistency: Consistency,
+    },
+    /// Requests a mark from the connection's view, which ends if the node cannot meet the level (V3). One can be in
+    /// flight. The mark has the id of either request.
+    Sync {
+        /// How current the mark must be.
+        consistency: Consistency,
+        /// A strong mark has at least this LSN, if that has committed.
+        floor: Lsn,
+    },
+    /// A write, with or without an id, or a [`Request::LogEnd`], on its way to the RW. The response is that of the plain
+    /// request.
+    Forwarded(Box<(Hop, Request)>),
 }

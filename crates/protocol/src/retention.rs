@@ -74,7 +74,7 @@ impl RetentionPolicy {
         RetentionPolicy { max_age_ms: Some(ms(age)), ..self }
     }
 
-    /// Limits the age of tombstones, which needs log format 4. It is rounded up to milliseconds.
+    /// Limits the age of tombstones. It is rounded up to milliseconds.
     ///
     /// A write or a reader that is delayed for longer cannot tell a deleted shard from a new one of the same name.
     #[must_use]

@@ -10,7 +10,7 @@ mod health;
 mod history;
 mod memory;
 mod problem;
-mod report;
+mod read_leases;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -18,8 +18,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::annotations::WriteLoss;
 use crate::replication::Members;
-use crate::{CommitMode, Epoch, Lsn};
+use crate::{CommitMode, Epoch, History, Lsn};
 pub use archive::ArchiveStatus;
 pub use diagnose::cluster_problems;
 pub use disk::DiskStatus;
@@ -30,23 +31,22 @@ pub use health::{ClockJump, ElectionStatus, HealthStatus};
 pub use history::HistoryStatus;
 pub use memory::MemoryStatus;
 pub use problem::{Problem, ProblemKind, Severity};
-pub use report::{
-    LeaseHolder, NodeReport, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE,
-};
+pub use read_leases::{LeaseHolder, ReadLeaseGrants, ReadLeaseState, ReadLeaseStatus, SERVED_BY_LEASE};
 pub use retention::RetentionStatus;
 
 /// A node's role.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// The primary, which orders writes.
     Rw,
     /// A read replica.
+    #[default]
     Ro,
 }
 
 /// A node's identity, log positions and statistics (E5).
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeStatus {
     /// The node id from its data directory. An RO without one generates an id at each start.
     #[serde(default)]
@@ -122,6 +122,80 @@ pub struct NodeStatus {
     /// On an RO: its RW.
     #[serde(default)]
     pub upstream: Option<UpstreamStatus>,
+    /// On an RO: its read lease.
+    #[serde(default)]
+    pub read_lease: Option<ReadLeaseStatus>,
+    /// On the RW: the read leases that it grants.
+    #[serde(default)]
+    pub read_lease_grants: Option<ReadLeaseGrants>,
+    /// Its log and its part in a failover.
+    #[serde(default)]
+    pub failover: FailoverStatus,
+    /// On an RW with an archive: the archiver's state.
+    #[serde(default)]
+    pub archive: Option<ArchiveStatus>,
+    /// The state of its process, disk and dependencies.
+    #[serde(default)]
+    pub health: HealthStatus,
+    /// Its memory quota and usage; `None` without a quota.
+    #[serde(default)]
+    pub memory: Option<MemoryStatus>,
+    /// Its history files; `None` without a data directory.
+    #[serde(default)]
+    pub history: Option<HistoryStatus>,
+    /// On the RW: its embedded replicas.
+    #[serde(default)]
+    pub embedded: Option<EmbeddedStatus>,
+    /// On the RW: its enforcement of retention policies.
+    #[serde(default)]
+    pub retention: Option<RetentionStatus>,
+    /// The format of the log that it has applied.
+    #[serde(default)]
+    pub log_format: u32,
+    /// For each of its positions, the bytes of log before it. LSNs jump between epochs (E2), so only the difference of two
+    /// offsets is an amount of log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsets: Option<Positions>,
+    /// The LSN of the latest deletion whose tombstone has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_deletion: Option<Lsn>,
+    /// Its progress, once it has applied an erasure record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<ErasureStatus>,
+    /// On the RW: how many more members can fail.
+    #[serde(default)]
+    pub tolerance: Option<Tolerance>,
+    /// On the RW: the promotions that lost writes or may have, until an operator acknowledges them.
+    #[serde(default)]
+    pub write_losses: Vec<WriteLoss>,
+}
+
+impl NodeStatus {
+    /// Decodes a status response. It is not generic, so the large derived code is compiled only once.
+    #[inline(never)]
+    pub fn from_json(json: &[u8]) -> serde_json::Result<NodeStatus> {
+        serde_json::from_slice(json)
+    }
+
+    /// Encodes a status response.
+    #[inline(never)]
+    pub fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(self)
+    }
+
+    /// Derives [`NodeStatus::offsets`] from the positions, which are in the log with this `history`.
+    pub fn set_offsets(&mut self, history: &History) {
+        let offset = |lsn: Option<Lsn>| lsn.map(|lsn| Lsn::new(history.bytes_between(Lsn::ZERO, lsn)));
+        let at = &self.positions;
+        self.offsets = Some(Positions {
+            appended: offset(at.appended),
+            flushed: offset(at.flushed),
+            visible: offset(at.visible),
+            archived: offset(at.archived),
+            received: offset(at.received),
+            applied: offset(at.applied),
+        });
+    }
 }
 
 /// A latency histogram since the node's last role change.

@@ -1,31 +1,25 @@
 //! Conclusions that take more than one of the RW's control words. They hold in any placement order (S1).
 //!
-//! `word` loads a word of the log region. An RW without [`log::UNORDERED`] needs a link that keeps its writes in order.
+//! `word` loads a word of the log region.
 
 use headwater_protocol::Lsn;
-use headwater_protocol::regions::{log, state};
+use headwater_protocol::regions::log;
 
 /// The LSN that must be applied for the state to be current as of `echo_us`. Load that clock echo before this call.
 /// `None` while the heartbeat that carries it has arrived only in part.
 pub(crate) fn fresh_lsn(word: impl Fn(usize) -> u64, echo_us: u64) -> Option<Lsn> {
-    if word(log::AWAITED) & log::UNORDERED == 0 {
-        return Some(Lsn::new(word(log::FLUSHED)));
-    }
     let lsn = word(log::FRESH_LSN);
     (word(log::FRESH_CHECKSUM) == log::fresh_checksum(echo_us, lsn)).then_some(Lsn::new(lsn))
 }
 
 /// The end of the log, if the RW has announced its shutdown.
 pub(crate) fn final_tail(word: impl Fn(usize) -> u64) -> Option<Lsn> {
-    if word(log::AWAITED) & log::UNORDERED == 0 {
-        return (word(log::STATE) == state::STOPPING).then(|| Lsn::new(word(log::TAIL)));
-    }
     Some(Lsn::new(word(log::FINAL_TAIL))).filter(|tail| *tail > Lsn::ZERO)
 }
 
 /// Whether the RW is known to grant no read leases on this link.
 pub(crate) fn lacks_read_leases(word: impl Fn(usize) -> u64) -> bool {
-    word(log::EPOCH) != 0 && word(log::AWAITED) & log::READ_LEASES == 0 && word(log::READ_LEASE_US) == 0
+    word(log::EPOCH) != 0 && word(log::AWAITED) & log::READ_LEASES == 0
 }
 
 #[cfg(test)]
@@ -40,7 +34,6 @@ mod tests {
             (log::EPOCH, [0, 1, 1]),
             (log::TAIL, [0, 80, 160]),
             (log::FLUSHED, [0, 80, 160]),
-            (log::STATE, [0, state::RUNNING, state::STOPPING]),
             (log::AWAITED, [log::UNORDERED | log::READ_LEASES; 3]),
             (log::READ_LEASE_US, [0, 9, 9]),
             (log::FRESH_LSN, [0, 80, 160]),

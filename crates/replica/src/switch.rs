@@ -6,7 +6,7 @@ mod trials;
 
 use std::time::{Duration, Instant};
 
-use headwater_attach::{Attached, Peer, RdmaFault, StandbyLink, Superseded, Unavailable, transport_of};
+use headwater_attach::{Attached, Peer, RdmaFault, StandbyLink, Superseded, Unavailable};
 use headwater_protocol::Epoch;
 use headwater_protocol::rdma_fallback::{RdmaFallback, with_verbs_reason};
 use headwater_protocol::regions::region;
@@ -138,7 +138,7 @@ impl Switcher {
         if is_new_epoch {
             self.obstacle = None;
         }
-        let better = |transport| attached.better.iter().any(|better| transport_of(*better) == transport);
+        let better = |transport| attached.better.iter().any(|better| better.transport == transport);
         let expected = self.expected.take().filter(|_| !is_new_epoch);
         let ended = match expected {
             Some(transport) if better(transport) => {

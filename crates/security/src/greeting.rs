@@ -36,14 +36,12 @@ pub enum HandshakeError {
 }
 
 /// Performs the handshake on `stream`, a new connection to the node at `address`.
-///
-/// Also returns the newest protocol version that both sides support.
 pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: &str,
     protocol: [u8; 8],
     identity: &Identity,
-) -> Result<(Stream<S>, u16), HandshakeError> {
+) -> Result<Stream<S>, HandshakeError> {
     let mut stream = match identity.tls(address) {
         None => Stream::Plain(stream),
         Some((config, name)) => {
@@ -51,16 +49,16 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
             Stream::Encrypted(Box::new(TlsStream::Client(encrypted)))
         }
     };
-    let version = exchange(&mut stream, protocol, identity).await?;
-    Ok((stream, version))
+    exchange(&mut stream, protocol, identity).await?;
+    Ok(stream)
 }
 
-/// Exchanges the preambles and authenticates. Returns the common protocol version.
+/// Exchanges the preambles and authenticates.
 async fn exchange(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     protocol: [u8; 8],
     identity: &Identity,
-) -> Result<u16, HandshakeError> {
+) -> Result<(), HandshakeError> {
     let credentials = identity.credentials();
     let mut ours = opening(protocol);
     ours[FLAGS_AT] = if credentials.is_some() { LOGIN } else { 0 };
@@ -68,7 +66,7 @@ async fn exchange(
     stream.flush().await?;
     let theirs = receive_preamble(stream, protocol).await?;
     let (_, versions) = read_opening(&theirs);
-    let version = VERSIONS.common(versions).ok_or(HandshakeError::Version(versions))?;
+    VERSIONS.common(versions).ok_or(HandshakeError::Version(versions))?;
     let refused = |why: &str| Err(HandshakeError::NotAdmitted(why.into()));
     match (theirs[FLAGS_AT], credentials) {
         (wants, _) if wants & TLS_ONLY != 0 => {
@@ -77,10 +75,9 @@ async fn exchange(
         (wants, None) if wants & LOGIN != 0 => refused(
             "the node requires authentication. Provide a user and secret (--user), or the cluster secret (--secret-file)",
         ),
-        (_, None) => Ok(version),
+        (_, None) => Ok(()),
         (wants, Some(Credentials { name, secret, keys })) if wants & LOGIN != 0 => {
-            log_in(stream, name, &secret, keys).await?;
-            Ok(version)
+            log_in(stream, name, &secret, keys).await
         }
         // An impostor would also skip authentication.
         (_, Some(_)) => refused(

@@ -96,7 +96,6 @@ impl Identity {
     }
 
     /// A copy that shares no lock with this one. In a forked child, a lock that another thread held stays locked.
-    #[doc(hidden)]
     pub fn unshared(&self) -> Identity {
         let mut copy = self.clone();
         if let Some(user) = &mut copy.user {

@@ -71,7 +71,6 @@ impl Users {
     }
 
     /// A user's current permissions, if it exists.
-    #[doc(hidden)]
     pub fn principal(&self, name: &str) -> Option<Principal> {
         if name == NODE {
             return Some(self.node.get().principal(name));
@@ -83,7 +82,6 @@ impl Users {
     ///
     /// Invariant: it covers no key, so it cannot confirm a guessed secret. A new secret still changes it, through its
     /// salt, which every client receives before it has authenticated.
-    #[doc(hidden)]
     pub fn digest(&self) -> String {
         let mut hash = Context::new(&SHA256);
         let listed = self.listed.as_ref().map(Watched::get);

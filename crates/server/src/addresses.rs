@@ -2,6 +2,7 @@
 
 use headwater_failover::StartingNode;
 use headwater_node::Host;
+use headwater_protocol::replication::MemberList;
 use headwater_wal::{DataDir, OpenError};
 use tracing::warn;
 
@@ -19,19 +20,19 @@ pub(crate) fn confirm(host: &Host, config: &Config, dir: &DataDir) -> Result<boo
         has_peers: config.ro.peers().next().is_some(),
         is_copy: dir.is_copied(),
     };
-    let stored = dir.members_with_formats()?;
-    let confirmed = node.confirm_addresses(&stored.value);
+    let stored = dir.member_list()?;
+    let confirmed = node.confirm_addresses(&stored.members);
     let may_be_in_drill = node.may_be_in_drill(&confirmed);
-    if confirmed == stored.value {
+    if confirmed == stored.members {
         return Ok(may_be_in_drill);
     }
-    if let Some(own) = stored.value.nodes.iter().find(|member| member.node == node.id) {
+    if let Some(own) = stored.members.nodes.iter().find(|member| member.node == node.id) {
         warn!(
             before = own.address,
             now = node.address,
             "this node has a new address; finding the members only through `peers`, `rw` and etcd"
         );
     }
-    dir.replace_members(&stored.with(confirmed))?;
+    dir.replace_members(&MemberList { members: confirmed, ..stored })?;
     Ok(may_be_in_drill)
 }

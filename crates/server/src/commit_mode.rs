@@ -13,7 +13,7 @@ use crate::peers::Peers;
 
 /// The mode that this node's files and settings give.
 pub(crate) fn own(config: &Config, dir: &DataDir) -> Result<EpochMode, OpenError> {
-    let list = dir.members_with_formats()?;
+    let list = dir.member_list()?;
     let restored = dir.restored_mode()?;
     let stored = dir.quorum_commit()?.or(restored.map(|restored| restored.mode));
     let own = EpochMode::of(
@@ -44,7 +44,7 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     };
     let mut views = Vec::from_iter(others.iter().filter_map(|member| response_of(member).cloned()));
     // A silent member does not agree. But a directory of an earlier release opens alone as it did.
-    if implied_setting(&dir.members_with_formats()?).is_none() {
+    if implied_setting(&dir.member_list()?).is_none() {
         views.resize_with(others.len(), Default::default);
     }
     let next = own.after_promotion(stored, &views);

@@ -67,7 +67,7 @@ impl Coordination {
         }
         let connect =
             Coordinator::connect_with(&endpoints, &config.common.cluster, config.etcd_ttl, security(config));
-        let members = KnownMembers { dir: dir.cloned(), peers: Peers::of(host) };
+        let members = KnownMembers { dir: dir.cloned() };
         let mut coordinator = host.control().block_on(connect)?.with_membership(Arc::new(members));
         if config.elections().is_some() {
             coordinator = coordinator.allow_unfenced_preemption();

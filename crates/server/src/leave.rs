@@ -34,12 +34,12 @@ pub(crate) async fn hand_over(peers: Peers, running: Arc<Mutex<()>>) {
         if own.role != NodeRole::Rw {
             return;
         }
-        let end = own.log.as_ref().and_then(|log| log.epochs.last().copied());
+        let end = own.log.epochs.last().copied();
         if !std::mem::replace(&mut previous_end, end).is_some_and(|end| can_hand_over(&nodes, end)) {
             continue;
         }
         match run_promotion(&peers, &request).await {
-            Ok((report, _)) => return info!(rw = report.promoted.name, "a voter has taken the RW role"),
+            Ok((report, _)) => return info!(rw = report.name, "a voter has taken the RW role"),
             Err(why) => warn!(%why, "cannot hand the RW role over"),
         }
         backoff = BACKOFF_MAX.min(backoff * 2);

@@ -8,7 +8,6 @@ use headwater_client::{ClientError, Connection, ControlPlane};
 use headwater_failover::{NodeView, addresses_to_ask};
 use headwater_node::{Current, Host};
 use headwater_protocol::Error;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_security::Identity;
 use tokio::runtime::Handle;
@@ -72,18 +71,23 @@ impl Peers {
 
     /// The nodes at `addresses` that respond.
     pub(crate) async fn views(&self, addresses: &[String]) -> Vec<NodeView> {
+        self.ask(addresses).await.into_iter().flatten().collect()
+    }
+
+    async fn ask(&self, addresses: &[String]) -> Vec<Result<NodeView, ClientError>> {
         let timeout = |address: &String| match &self.silent {
             Some((silent, timeout)) if silent == address => *timeout,
             _ => self.status_timeout,
         };
         let responses = join_all(addresses.iter().map(|address| self.view(address, timeout(address)))).await;
         let log = |error: &ClientError| debug!(%error, "a peer did not send its status");
-        responses.into_iter().filter_map(|response| response.inspect_err(log).ok()).collect()
+        responses.into_iter().map(|response| response.inspect_err(log)).collect()
     }
 }
 
 impl ControlPlane for Peers {
-    async fn survey(&self) -> Vec<NodeView> {
+    async fn responses(&self) -> Vec<Result<NodeView, ClientError>> {
+        let mut errors = Vec::new();
         let mut nodes = Vec::from_iter(self.own().await);
         let mut asked = BTreeSet::from([self.address.clone()]);
         while let Some(cluster) = nodes.first().map(|own| own.cluster_id) {
@@ -94,7 +98,14 @@ impl ControlPlane for Peers {
             if unasked.is_empty() {
                 break;
             }
-            for node in self.views(&unasked).await {
+            for response in self.ask(&unasked).await {
+                let node = match response {
+                    Ok(node) => node,
+                    Err(error) => {
+                        errors.push(error);
+                        continue;
+                    }
+                };
                 let is_new = nodes.iter().all(|known| known.advertised != node.advertised);
                 // An empty node at a configured address may be meant for another cluster.
                 let mut members = nodes.iter().flat_map(|known| &known.members.nodes);
@@ -105,34 +116,25 @@ impl ControlPlane for Peers {
                 }
             }
         }
-        nodes
+        nodes.into_iter().map(Ok).chain(errors.into_iter().map(Err)).collect()
     }
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
         let report = if address == self.address {
             // A status reads files, which must not delay lease renewals (C2).
             let current = self.current.clone();
-            let report = spawn_blocking(move || Handle::current().block_on(current.report(timeout)));
+            let report = spawn_blocking(move || Handle::current().block_on(current.status(timeout)));
             report.await.ok().flatten().ok_or(Error::Stopping)?
         } else {
-            Connection::open_as(&self.identity, address, timeout).await?.report(timeout).await?
+            Connection::open_as(&self.identity, address, timeout).await?.status(timeout).await?
         };
         Ok(NodeView::of(address, &report))
     }
 
     async fn command(&self, address: &str, order: &Order, timeout: Duration) -> Result<Obeyed, ClientError> {
-        self.extended_command(address, &order.clone().into(), timeout).await
-    }
-
-    async fn extended_command(
-        &self,
-        address: &str,
-        order: &WithFormats<Order>,
-        timeout: Duration,
-    ) -> Result<Obeyed, ClientError> {
         if address == self.address {
-            return Ok(self.current.execute_extended(order, timeout).await?);
+            return Ok(self.current.execute(order, timeout).await?);
         }
-        Connection::open_as(&self.identity, address, timeout).await?.extended_order(order, timeout).await
+        Connection::open_as(&self.identity, address, timeout).await?.order(order, timeout).await
     }
 }

@@ -89,8 +89,8 @@ pub(crate) fn resumes(
     (own.promised, own.members, own.fsync_off) = (dir.pledge()?.epoch, dir.members()?, flushing_is_off());
     own.advertised.clone_from(&host.address);
     own.commit = dir.quorum_commit()?;
-    own.log.insert(FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn)).doubt =
-        dir.doubt()?;
+    own.log = FailoverStatus::of_log(history, recovered.applied.lsn, recovered.end.lsn);
+    own.log.doubt = dir.doubt()?;
     if !may_resume(&own) {
         return Ok(false);
     }

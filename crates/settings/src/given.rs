@@ -58,6 +58,16 @@ impl Raw {
     }
 }
 
+/// The settings that an earlier release had.
+const REMOVED: [&str; 1] = ["log_format_max"];
+/// What to say about a setting or command that an earlier release had.
+pub const REMOVAL_ADVICE: &str = "it has been removed; see the upgrade steps in CHANGELOG.md";
+
+/// Whether an earlier release had this setting, in the spelling of a key or a flag.
+pub fn is_removed(name: &str) -> bool {
+    REMOVED.contains(&folded(name.trim_start_matches('-')).as_str())
+}
+
 /// The settings that a program was given. A value replaces any that was added earlier.
 pub struct Given {
     known: Vec<&'static str>,
@@ -151,6 +161,7 @@ impl Given {
         let folded = folded(name);
         let advice = match self.known.iter().map(|key| (strsim::osa_distance(key, &folded), *key)).min() {
             Some((0, key)) => return Ok(key),
+            _ if is_removed(name) => REMOVAL_ADVICE.into(),
             Some((1..=2, key)) => format!("did you mean {key}?"),
             _ => "--help lists the settings".into(),
         };

@@ -24,5 +24,5 @@ mod value;
 
 pub use address::{Address, DEFAULT_PORT, address, addresses};
 #[cfg(feature = "sources")]
-pub use given::{Given, SettingError, Source};
+pub use given::{Given, REMOVAL_ADVICE, SettingError, Source, is_removed};
 pub use value::{InvalidValue, bytes, duration, is_off, keyword, list, number, switch, with_argument};

@@ -63,12 +63,6 @@ pub fn write(
     write_numbers(out, [END, consistency_point().get()])
 }
 
-/// Writes a tombstone that the source lacks. Call it before [`write()`].
-pub fn write_tombstone(name: &str, lsn: Lsn, out: &mut impl Write) -> io::Result<()> {
-    write_bytes(out, SHARD, name.as_bytes())?;
-    write_numbers(out, [0, lsn.get()])
-}
-
 /// Writes the selected entries, and returns the head and LSN of the shard or its tombstone, unless that has expired.
 ///
 /// Entries never change, so later slices extend the first. Entries that are removed

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 
 use headwater_protocol::Lsn;
-use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult, erase_shard_name};
+use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A node keeps one receipt of each kind for this much of its memory.
@@ -184,7 +184,7 @@ impl Queue {
 impl Slot {
     fn erase_name(&mut self) {
         if let WriteResult::Error(error) = &mut self.result {
-            erase_shard_name(error);
+            error.erase_shard_name();
         }
     }
 

@@ -49,8 +49,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// The storage of a recovered state. The released entry points of the roles take only that, so this is the one place
-    /// where the product recovers the type of its store.
+    /// The storage of a recovered state. This is the one place where the product recovers the type of its store.
     pub fn of(log: &Arc<ShardLog>) -> Storage {
         Storage { log: log.clone(), layers: LayerStore::of(log) }
     }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order, Pledge};
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::{MemberList, Members};
 use headwater_protocol::{EpochStart, Error, Lsn};
 use headwater_wal::{DataDir, FileError};
 use tokio::time::{sleep, timeout};
@@ -22,21 +21,22 @@ const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 
 impl State {
     /// Executes a control command. The caller drops the future at `deadline`.
-    pub(crate) async fn execute(
-        self: Arc<State>,
-        order: WithFormats<Order>,
-        deadline: Instant,
-    ) -> Result<Obeyed, Error> {
-        match order.value {
+    pub(crate) async fn execute(self: Arc<State>, order: Order, deadline: Instant) -> Result<Obeyed, Error> {
+        match order {
             Order::StandDown(_) => Err(refused("this node is an RO, and cannot step down")),
             Order::Pledge(attempt) => self.promise(attempt).await,
             Order::Release(attempt) => self.release(attempt).await,
-            Order::Forget { .. } => Err(refused("this node is an RO; send the command to the RW")),
-            Order::Members(ref members) => self.learn(order.with(members.clone())).await,
-            Order::Reign { pledge, handed_out, members } => {
-                self.prepare_promotion(members, order.annotations, deadline).await?;
+            Order::Forget { .. }
+            | Order::ConfirmClock
+            | Order::SetCommitMode { .. }
+            | Order::AcknowledgeLoss { .. }
+            | Order::Erase
+            | Order::ShareClock { .. } => Err(refused("this node is an RO; send the command to the RW")),
+            Order::Members(list) => self.learn(list).await,
+            Order::Reign { pledge, handed_out, members, annotations, waited_ms } => {
+                self.prepare_promotion(members, annotations, deadline).await?;
                 let _changing = self.control.changing.lock().await;
-                self.accept_promotion(pledge, handed_out, Duration::from_millis(order.waited_ms.unwrap_or(0)))
+                self.accept_promotion(pledge, handed_out, Duration::from_millis(waited_ms.unwrap_or(0)))
             }
             Order::Follow { rw } => {
                 info!(%rw, "redirected to an RW");
@@ -114,8 +114,8 @@ impl State {
         self.dir.as_ref().map_or(Ok(()), |dir| dir.set_pledge(pledge)).map_err(cannot_write)
     }
 
-    async fn learn(self: Arc<State>, members: WithFormats<Members>) -> Result<Obeyed, Error> {
-        let epoch = members.value.epoch;
+    async fn learn(self: Arc<State>, members: MemberList) -> Result<Obeyed, Error> {
+        let epoch = members.members.epoch;
         let check_epoch = || match self.control.is_following(epoch) {
             true => Ok(self.acknowledgement()),
             false => Err(refused(format!("this node does not follow epoch {epoch}"))),

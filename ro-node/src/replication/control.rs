@@ -73,8 +73,8 @@ impl Control {
         self.inner.borrow().follower.epoch()
     }
 
-    /// The status field `pledged`. It includes epochs that this node refused as a candidate, because a client of
-    /// version 0.1.0 abandons its competing promotion only once `pledged` has reached that promotion's epoch.
+    /// The status field `pledged`. It includes epochs that this node refused as a candidate, so that a
+    /// competing promotion sees that it has lost.
     pub(crate) fn reported_promise(&self) -> Epoch {
         let inner = self.inner.borrow();
         inner.promises.current().epoch.max(inner.refused)

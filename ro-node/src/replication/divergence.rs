@@ -18,7 +18,7 @@ impl State {
     /// Whether this RO may quarantine its log, which differs from that of `peer` as `difference` says.
     pub(crate) async fn may_discard_log(&self, peer: &Peer, difference: &str) -> bool {
         let report = async {
-            Connection::open_as(&peer.identity, &peer.rw, STATUS_TIMEOUT).await?.report(STATUS_TIMEOUT).await
+            Connection::open_as(&peer.identity, &peer.rw, STATUS_TIMEOUT).await?.status(STATUS_TIMEOUT).await
         };
         let rw = match report.await {
             Ok(report) => NodeView::of(&peer.rw, &report),
@@ -29,7 +29,7 @@ impl State {
         };
         let mut own = NodeView::default();
         own.cluster_id = self.identity.lock().as_ref().map(|identity| identity.cluster_id);
-        (own.promised, own.log) = (peer.at_least, Some(self.failover_status()));
+        (own.promised, own.log) = (peer.at_least, self.failover_status());
         match divergence(&own, &rw) {
             // `replace_log` blocks responses to promises, so that none reports the log that will be quarantined.
             Divergence::Discard => return self.control.replace_log(rw.epoch),

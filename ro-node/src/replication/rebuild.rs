@@ -9,7 +9,7 @@ use std::time::Duration;
 use headwater_archive::{Archive, ArchiveError};
 use headwater_attach::{AttachError, Partial, Peer, describe_rw, discard, fetch_checkpoint};
 use headwater_node::Stop;
-use headwater_protocol::replication::Welcome;
+use headwater_protocol::replication::{MemberList, Welcome};
 use headwater_protocol::{EpochStart, Lsn};
 use headwater_replica::{Held, TooSmall};
 use headwater_storage::{Access, FetchError, Fetcher};
@@ -318,7 +318,8 @@ impl Rebuilder<'_> {
         self.state.link_info.lock().rw_address.clone_from(&rw.address);
         // Persist these first. After a crash, a log without a member list would pass for a restored cluster's, which
         // can be promoted without a quorum.
-        self.state.learn_quorum(rw.commit, self.state.stored_members().with(rw.members.clone()))?;
+        let list = MemberList { members: rw.members.clone(), ..self.state.stored_members() };
+        self.state.learn_quorum(rw.commit, list)?;
         // F12. Installing a checkpoint drops the whole log, including later records that may have been acknowledged. If
         // this node has received the checkpoint's start, it instead applies its own log up to there.
         if held.has_pending(&about.from) {

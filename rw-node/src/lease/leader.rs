@@ -226,7 +226,7 @@ fn withheld(reply: Reply) -> Reply {
         Reply::Recorded { .. } => Error::Unknown(
             "the write's receipt is in the log, but this node lost its etcd leader lease".into(),
         ),
-        Reply::Error(error @ (Error::Unknown(_) | Error::ReplicaBehind { .. })) => error,
+        Reply::Error(error @ (Error::Unknown(_) | Error::IdExpired | Error::ReplicaBehind { .. })) => error,
         _ => Error::NotWritable { rw: String::new() },
     })
 }

@@ -4,7 +4,7 @@
 //! published (L4). It never touches a link: it reads progress regions, and shippers send its decisions.
 //!
 //! Leases are negotiated in five spare shared words, so the handshake and the client protocol do not depend
-//! on them. A node without read leases leaves the words 0 and ignores them (L13). Nothing is stored on disk
+//! on them. Nothing is stored on disk
 //! (L11), and a holder need not be a member or count toward the commit quorum (L2).
 //!
 //! The RW sets the duration, because its writes bear the pause when a holder fails. An idle RO keeps its

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use headwater_failover::membership::{counted, enroll, missing_confirmations};
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::formats::{Formats, NEWEST, WithFormats};
-use headwater_protocol::replication::{Hello, Member, Members as List};
+use headwater_protocol::formats::{Formats, NEWEST};
+use headwater_protocol::replication::{Hello, Member, MemberList, Members as List};
 use headwater_protocol::{History, Lsn};
 use headwater_wal::{DataDir, FileError, OpenError};
 use parking_lot::Mutex;
@@ -24,7 +24,6 @@ use tokio::sync::Notify;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::membership::format_gate::FormatGate;
 use crate::replication::replicas::Replicas;
 
 /// Further ROs can attach, but do not become members.
@@ -34,7 +33,6 @@ const MEMBERS_MAX: usize = 64;
 pub(crate) struct Members {
     dir: Arc<DataDir>,
     replicas: Arc<Replicas>,
-    gate: Arc<FormatGate>,
     /// *k*: the number of ROs that the default commit mode requires.
     needed: usize,
     /// The progress word of the default commit mode, and the end of the recovered log.
@@ -65,10 +63,12 @@ struct Inner {
 }
 
 impl Inner {
-    fn stored(&self) -> WithFormats<List> {
-        let mut stored = WithFormats::new(self.list.clone(), self.formats.clone());
-        stored.annotations = self.annotations.clone();
-        stored
+    fn stored(&self) -> MemberList {
+        MemberList {
+            members: self.list.clone(),
+            formats: self.formats.clone(),
+            annotations: self.annotations.clone(),
+        }
     }
 
     fn has_latest(&self, member: &Member) -> bool {
@@ -94,12 +94,11 @@ impl Members {
         own: Member,
         history: &History,
         replicas: Arc<Replicas>,
-        gate: Arc<FormatGate>,
         needed: usize,
         is_same_mode: bool,
     ) -> Result<Members, OpenError> {
-        let WithFormats { value: List { epoch: before, mut nodes, .. }, formats, mut annotations, .. } =
-            dir.members_with_formats()?;
+        let MemberList { members: List { epoch: before, mut nodes, .. }, formats, mut annotations } =
+            dir.member_list()?;
         // A candidate stores its loss before it accepts, and that promotion may have failed.
         annotations.losses.retain(|loss| history.0.iter().any(|start| start.epoch == loss.epoch));
         let own = Member { counts: nodes.is_empty(), ..own };
@@ -124,7 +123,6 @@ impl Members {
         let members = Members {
             dir,
             replicas,
-            gate,
             needed,
             recovered: None,
             inner: Mutex::new(inner),
@@ -147,26 +145,35 @@ impl Members {
     }
 
     /// The list as it is sent to ROs.
-    pub(crate) fn list_with_formats(&self) -> WithFormats<List> {
+    pub(crate) fn member_list(&self) -> MemberList {
         self.inner.lock().stored()
+    }
+
+    /// The name of a member that is not known to read the current format. Whatever such a member could not apply, or must
+    /// not see, has to wait until there is none.
+    pub(crate) fn first_not_upgraded(&self) -> Option<String> {
+        let inner = self.inner.lock();
+        let member = inner.list.nodes.iter().find(|member| inner.formats.of(member.node) < NEWEST)?;
+        Some(member.name.clone())
     }
 
     /// Changes the annotations durably, in a new revision.
     pub(crate) fn annotate(&self, change: impl FnOnce(&mut Annotations)) -> Result<(), FileError> {
         let _changing = self.changing.lock();
-        let before = self.list_with_formats();
+        let before = self.member_list();
         let mut stored = before.clone();
         change(&mut stored.annotations);
         if stored == before {
             return Ok(());
         }
-        stored.value.revision += 1;
+        stored.members.revision += 1;
         self.persist(stored)
     }
 
-    /// Enrolls an attaching RO that reads up to `format`, if it is a voter. Returns the list that it must persist.
+    /// Enrolls an attaching RO, if it is a voter. Returns the list that it must persist.
     /// Fails if the list cannot be persisted here, except that an existing member may attach while the disk is full.
-    pub(crate) fn join(&self, hello: &Hello, format: u32) -> Result<WithFormats<List>, FileError> {
+    pub(crate) fn join(&self, hello: &Hello) -> Result<MemberList, FileError> {
+        let format = hello.formats.of(hello.node);
         let member = Member {
             node: hello.node,
             name: hello.name.clone(),
@@ -183,11 +190,11 @@ impl Members {
                 && nodes.len() <= MEMBERS_MAX
         };
         let joined = self.change(Some((hello.node, format)), joins);
-        let list = self.list_with_formats();
+        let list = self.member_list();
         match joined {
             Err(error)
                 if !error.is_out_of_resources()
-                    || list.value.nodes.iter().all(|member| member.node != hello.node) =>
+                    || list.members.nodes.iter().all(|member| member.node != hello.node) =>
             {
                 Err(error)
             }
@@ -329,18 +336,16 @@ impl Members {
             };
             let formats = nodes.iter().map(format).collect();
             let mut stored = inner.stored();
-            (stored.value, stored.formats) = (List { epoch, revision: revision + 1, nodes }, formats);
+            (stored.members, stored.formats) = (List { epoch, revision: revision + 1, nodes }, formats);
             stored
         };
         self.persist(stored).map(|()| true)
     }
 
     /// Stores and distributes a new revision. The caller holds `changing`.
-    fn persist(&self, stored: WithFormats<List>) -> Result<(), FileError> {
-        self.dir.set_members_with_formats(&stored)?;
-        let WithFormats { value: list, formats, annotations, .. } = stored;
-        self.gate
-            .set_members(list.nodes.iter().map(|member| (member.clone(), formats.of(member.node))).collect());
+    fn persist(&self, stored: MemberList) -> Result<(), FileError> {
+        self.dir.set_member_list(&stored)?;
+        let MemberList { members: list, formats, annotations } = stored;
         let mut inner = self.inner.lock();
         inner.known.insert(self.dir.node(), list.revision);
         if (&inner.list.nodes, &inner.formats) != (&list.nodes, &formats) {

@@ -13,7 +13,6 @@ use headwater_failover::{NodeView, addresses_to_ask};
 use headwater_node::Stop;
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::replication::Member;
-use headwater_protocol::request::Request;
 use tokio::time::{Interval, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
@@ -42,13 +41,12 @@ async fn distribute_member_list(rw: &Arc<Rw>) {
             _ = every.tick() => {}
             () = rw.attacher.members.needs_distribution() => {}
         }
-        let list = rw.attacher.members.list_with_formats();
-        let (revision, outdated) = (list.value.revision, rw.attacher.members.outdated());
-        let order = list.with(Order::Members(list.value.clone()));
+        let list = rw.attacher.members.member_list();
+        let (revision, outdated) = (list.members.revision, rw.attacher.members.outdated());
+        let order = Order::Members(list);
         let send = async |member: &Member| {
             let connection = Connection::open_as(&rw.identity, &member.address, REQUEST_TIMEOUT).await?;
-            let json = serde_json::to_vec(&order).unwrap_or_default();
-            connection.call(Request::Order(json.into()), REQUEST_TIMEOUT).await
+            connection.order(&order, REQUEST_TIMEOUT).await
         };
         join_all(outdated.iter().map(async |member| match send(member).await {
             Ok(_) => acknowledge(rw.clone(), member.node, revision).await,
@@ -132,7 +130,7 @@ fn ticker() -> Interval {
 /// Compares a detached member's status with this node's, and acts on the result (F9).
 async fn reconcile_member(rw: &Rw, address: &str) -> Result<(), ClientError> {
     let connection = Connection::open_as(&rw.identity, address, REQUEST_TIMEOUT).await?;
-    let peer = NodeView::of(address, &connection.report(REQUEST_TIMEOUT).await?);
+    let peer = NodeView::of(address, &connection.status(REQUEST_TIMEOUT).await?);
     let own = NodeView::of(&rw.attacher.welcome.address, &rw.report());
     // An empty node at a configured address may be meant for another cluster.
     if peer.cluster_id.is_none() && own.members.nodes.iter().all(|member| member.address != address) {
@@ -157,10 +155,8 @@ async fn reconcile_member(rw: &Rw, address: &str) -> Result<(), ClientError> {
         }
         Reconcile::Fence => {
             info!(member = peer.name, epoch = %peer.epoch, "fencing a stale RW");
-            // The newer member list proves to the peer that it is superseded. Version 0.1.0 needs `StandDown` instead.
-            let order =
-                if peer.log.is_some() { Order::Members(own.members) } else { Order::StandDown(pledge) };
-            connection.order(&order, REQUEST_TIMEOUT).await?;
+            // The newer member list proves to the peer that it is superseded.
+            connection.order(&Order::Members(own.members.into()), REQUEST_TIMEOUT).await?;
         }
         Reconcile::Redirect => {
             if peer.promised < own.epoch {

@@ -18,13 +18,10 @@ use std::time::Instant;
 use headwater_node::memory::Memory;
 use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
 use headwater_protocol::Lsn;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::progress;
-use headwater_protocol::replication::standby::WithStandby;
 use headwater_protocol::replication::{
     Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
 };
-use headwater_protocol::status::LogPosition;
 use headwater_rdma::{Link, Region};
 use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::Wal;
@@ -34,7 +31,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{info, warn};
 
 use crate::lease::leader::Fence;
-use crate::membership::format_gate::OldReader;
 use crate::membership::members::Members;
 use crate::replication::rdma_listener::RdmaListener;
 use crate::replication::replicas::Replica;
@@ -174,7 +170,7 @@ impl Attacher {
             _ => None,
         };
         let bytes_max = if restricted.is_some() { RESTRICTED_HELLO_BYTES_MAX } else { u64::MAX };
-        let WithFormats { value: first, formats, .. } = receive(&mut (&mut stream).take(bytes_max))?;
+        let first: ToRw = receive(&mut (&mut stream).take(bytes_max))?;
         let hello = match first {
             ToRw::Hello(hello) => hello,
             ToRw::Join { token } => {
@@ -185,30 +181,26 @@ impl Attacher {
                 return self.refuse(&mut stream, Refusal::Invalid, "expected a hello message".into());
             }
         };
-        let format = formats.of(hello.node);
         match (stream, restricted) {
             (Stream::Tcp(wire), _) if hello.is_embedded() => {
                 drop(permit);
                 let Some(_permit) = self.handshakes.permit(true) else { return Ok(()) };
                 let _tracked = tracked.map_or_else(|| embedded.track(wire.socket()), Ok)?;
-                self.embedded_handshake(wire, hello, format)
+                self.embedded_handshake(wire, hello)
             }
             (_, Some(user)) => Err(AttachError::Denied(user)),
             (Stream::Tcp(wire), None) if hello.is_for_layers() => {
                 self.layers.serve(wire, LogPrefix::new(self.wal.appended(), self.wal.identity()));
                 Ok(())
             }
-            (stream, None) => self.ro_handshake(stream, hello, format),
+            (stream, None) => self.ro_handshake(stream, hello),
         }
     }
 
-    fn ro_handshake(&self, mut stream: Stream, hello: Hello, format: u32) -> Result<(), AttachError> {
+    fn ro_handshake(&self, mut stream: Stream, hello: Hello) -> Result<(), AttachError> {
         if let Some((refusal, message)) = self.check_cluster(&hello).or_else(|| self.duplicate(&hello)) {
             return self.refuse(&mut stream, refusal, message);
         }
-        // This guard blocks a format upgrade until the member list has recorded the RO's format. A peer without a log
-        // may only be probing, so it is checked when it requests data.
-        let _joining = if hello.keeps_log { self.admit(&mut stream, &hello, format)? } else { None };
         let (pledged, ours) = (hello.pledged, self.wal.epoch());
         if pledged > ours && self.promised_max.fetch_max(pledged.get(), Ordering::Relaxed) < pledged.get() {
             warn!(
@@ -217,33 +209,28 @@ impl Attacher {
                  or `headwater promote`"
             );
         }
+        let list = self.members.join(&hello).map_err(io::Error::other)?;
         let mut welcome = self.welcome.clone();
-        let list = self.members.join(&hello, format).map_err(io::Error::other)?;
-        welcome.members = list.value.clone();
+        welcome.set_member_list(list);
         let handshake_revision = welcome.members.revision;
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        send(&mut stream, &list.with(self.welcome_message(welcome)))?;
-        let Some(WithFormats { value: request, last_write, .. }) = next_request(&mut stream, u64::MAX)?
-        else {
+        send(&mut stream, &ToRo::Welcome(self.with_fabric(welcome)))?;
+        let Some(request) = next_request(&mut stream, u64::MAX)? else {
             return Ok(());
         };
-        let WithStandby { value: request, standby, link: token, .. } = request;
         let attach = match request {
             ToRw::Attach(attach) => attach,
-            ToRw::Probe { transport } if standby => return self.stand_by(stream, &hello, transport, None),
-            ToRw::Probe { transport } => return self.probe(stream, transport),
-            ToRw::Checkpoint { from, have } => {
-                let _reader = self.admit(&mut stream, &hello, format)?;
-                return self.send_checkpoint(&hello, stream, from, have);
+            ToRw::Probe { transport, standby: true } => {
+                return self.stand_by(stream, &hello, transport, None);
             }
+            ToRw::Checkpoint { from, have } => return self.send_checkpoint(&hello, stream, from, have),
             _ => return self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         };
-        let reader = self.admit(&mut stream, &hello, format)?;
-        let standby = self.standby.take(token, &hello)?;
-        let link = self.open(stream, hello.clone(), handshake_revision, attach, last_write, standby)?;
-        self.start_shipping(link, reader)?;
+        let standby = self.standby.take(attach.link, &hello)?;
+        let link = self.open(stream, hello.clone(), handshake_revision, attach, standby)?;
+        self.start_shipping(link, ())?;
         // Join again: a node with the same id may have replaced this RO's member entry before it was attached (F3).
-        self.members.join(&hello, format).map_err(io::Error::other)?;
+        self.members.join(&hello).map_err(io::Error::other)?;
         Ok(())
     }
 
@@ -254,7 +241,6 @@ impl Attacher {
         hello: Hello,
         handshake_revision: u64,
         attach: Attach,
-        last_write: Option<LogPosition>,
         standby: Option<Standby>,
     ) -> Result<OpenLink, AttachError> {
         let is_embedded = matches!(stream, Stream::Embedded(..));
@@ -263,7 +249,7 @@ impl Attacher {
             Err((refusal, message)) => {
                 if refusal == Refusal::Diverged && !is_embedded {
                     self.refused_history.store(true, Ordering::Relaxed);
-                    self.record_loss(attach.stand.applied.lsn, last_write);
+                    self.record_loss(attach.stand.applied.lsn, attach.last_write);
                 }
                 return self.refuse(&mut stream, refusal, message);
             }
@@ -319,17 +305,6 @@ impl Attacher {
             send(&mut stream, &message)?;
         }
         Ok(self.shippers.run(task)?)
-    }
-
-    /// Refuses an RO that cannot read the log's format.
-    fn admit(
-        &self,
-        stream: &mut Stream,
-        hello: &Hello,
-        format: u32,
-    ) -> Result<Option<OldReader>, AttachError> {
-        let admitted = self.committer.writer.gate.admit(hello, format);
-        admitted.or_else(|message| self.refuse(stream, Refusal::Invalid, message))
     }
 
     fn shipper(

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use headwater_client::Connection;
 use headwater_protocol::Lsn;
 use headwater_protocol::clock::ClockRecord;
-use headwater_protocol::order::AdminCommand;
+use headwater_protocol::order::Order;
 use headwater_protocol::replication::Member;
 use headwater_protocol::request::Request;
 use headwater_protocol::response::Response;
@@ -155,13 +155,13 @@ fn other_members(rw: &Rw) -> Vec<Member> {
 async fn visit(rw: &Rw, member: &Member) -> Vote {
     let request = async {
         let connection = Connection::open_as(&rw.identity, &member.address, REQUEST_TIMEOUT).await.ok()?;
-        let report = connection.report(REQUEST_TIMEOUT).await.ok()?;
+        let report = connection.status(REQUEST_TIMEOUT).await.ok()?;
         (report.node == member.node || report.node.is_nil()).then_some((connection, report))
     };
     let Ok(Some((connection, report))) = timeout(REQUEST_TIMEOUT, request).await else {
         return Vote::Unreachable;
     };
-    let reading = report.health.and_then(|health| health.wall_ms).map(|ms| rw.timekeeper.reading(ms));
+    let reading = report.health.wall_ms.map(|ms| rw.timekeeper.reading(ms));
     let record = {
         let state = read(rw);
         state.clock.outdates(state.shared.get(&member.node)).then(|| state.clock.record().clone())
@@ -175,7 +175,7 @@ async fn visit(rw: &Rw, member: &Member) -> Vote {
 }
 
 async fn share(rw: &Rw, connection: &Connection, record: ClockRecord) -> Option<()> {
-    let json = serde_json::to_vec(&AdminCommand::ShareClock { record }).ok()?;
+    let json = serde_json::to_vec(&Order::ShareClock { record }).ok()?;
     let Ok(Response::Obeyed(json)) = connection.call(Request::Order(json.into()), REQUEST_TIMEOUT).await
     else {
         return None;

@@ -8,8 +8,9 @@ use futures_util::FutureExt;
 use headwater_failover::serving::may_step_down;
 use headwater_node::{Handled, Reply};
 use headwater_protocol::annotations::Annotations;
-use headwater_protocol::order::{AdminCommand, Obeyed, Order, Pledge};
-use headwater_protocol::{Epoch, Error, LastRecord, formats};
+use headwater_protocol::order::{Obeyed, Order, Pledge};
+use headwater_protocol::replication::MemberList;
+use headwater_protocol::{Epoch, Error, LastRecord};
 use headwater_wal::{DataDir, FileError, HEADER_BYTES};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -24,28 +25,9 @@ const CLOSE_RECORD_BYTES: u64 = HEADER_BYTES as u64;
 
 impl Rw {
     pub(super) fn command(self: &Arc<Self>, json: &[u8], deadline: Instant) -> Handled {
-        let execution = match (serde_json::from_slice(json), serde_json::from_slice(json)) {
-            (Ok(order), _) => self.clone().execute(order, deadline).boxed(),
-            (_, Ok(AdminCommand::UpgradeFormat { format })) => {
-                self.clone().upgrade_format(format, deadline).boxed()
-            }
-            (_, Ok(AdminCommand::Erase)) => {
-                info!("an operator requested an erasure");
-                self.clone().commit_record(deadline, Writer::erase).boxed()
-            }
-            (_, Ok(AdminCommand::ConfirmClock)) => self.clone().confirm_clock().boxed(),
-            (_, Ok(AdminCommand::SetCommitMode { mode })) => {
-                self.clone().set_commit_mode(mode, deadline).boxed()
-            }
-            (_, Ok(AdminCommand::AcknowledgeLoss { epoch })) => {
-                info!(%epoch, "an operator acknowledged the lost writes");
-                self.clone().annotate(move |it| it.acknowledge(epoch), deadline).boxed()
-            }
-            (Err(error), _) => {
-                return Handled::Now(Reply::Error(Error::InvalidArgument(format!(
-                    "invalid control command: {error}"
-                ))));
-            }
+        let execution = match serde_json::from_slice(json) {
+            Ok(order) => self.clone().execute(order, deadline),
+            Err(error) => return Error::InvalidArgument(format!("invalid control command: {error}")).into(),
         };
         // On its own task: a step-down must complete even if its client disconnects.
         let executed = tokio::spawn(execution).map(|result| match result {
@@ -63,11 +45,29 @@ impl Rw {
         match order {
             Order::StandDown(attempt) => return self.hand_over(attempt, deadline).await,
             Order::Forget { node } => self.remove_named_member(&node, deadline).await?,
-            Order::Members(list) if list.epoch > epoch => {
+            Order::Erase => {
+                info!("an operator requested an erasure");
+                return self.commit_record(deadline, Writer::erase).await;
+            }
+            Order::ConfirmClock => {
+                info!("an operator confirmed the clock");
+                timekeeper::confirm(&self).await;
+            }
+            Order::SetCommitMode { mode } => return self.set_commit_mode(mode, deadline).await,
+            Order::AcknowledgeLoss { epoch } => {
+                info!(%epoch, "an operator acknowledged the lost writes");
+                return self.annotate(move |it| it.acknowledge(epoch), deadline).await;
+            }
+            Order::Members(MemberList { members: list, .. }) if list.epoch > epoch => {
                 warn!(theirs = %list.epoch, ours = %epoch, "superseded; stepping down");
                 self.superseded(list.epoch).await;
             }
-            _ => {
+            Order::Members(_)
+            | Order::Pledge(_)
+            | Order::Reign { .. }
+            | Order::Release(_)
+            | Order::Follow { .. }
+            | Order::ShareClock { .. } => {
                 let why = format!("this node is the RW of epoch {epoch}, and that command is for an RO");
                 return Err(Error::InvalidArgument(why));
             }
@@ -75,23 +75,12 @@ impl Rw {
         Ok(self.committer.last())
     }
 
-    /// Commits the format record in the default commit mode.
-    async fn upgrade_format(self: Arc<Self>, format: u32, deadline: Instant) -> Result<LastRecord, Error> {
-        if !(formats::ENTRY_META..=formats::NEWEST).contains(&format) {
-            let why = format!("this RW upgrades only to log formats 3 to {}, not {format}", formats::NEWEST);
-            return Err(Error::InvalidArgument(why));
-        }
-        // `log_format_max = 3` permits the upgrade to 3. The client reads the resulting format from the status.
-        let format = format.min(self.committer.writer.gate.format_max().max(formats::ENTRY_META));
-        self.commit_record(deadline, move |writer, condition| writer.upgrade_format(format, condition)).await
-    }
-
     async fn commit_record(
         self: Arc<Self>,
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Result<LastRecord, Error> {
-        // Use a blocking thread, because this takes the writer lock and may write the node file (C2).
+        // Use a blocking thread, because this takes the writer lock (C2).
         let rw = self.clone();
         let decided = tokio::task::spawn_blocking(move || {
             let handled = rw.decide(None, deadline, decide);
@@ -102,12 +91,6 @@ impl Rw {
             Reply::Error(error) => Err(error),
             _ => Ok(self.committer.last()),
         }
-    }
-
-    async fn confirm_clock(self: Arc<Self>) -> Result<LastRecord, Error> {
-        info!("an operator confirmed the clock");
-        timekeeper::confirm(&self).await;
-        Ok(self.committer.last())
     }
 
     /// Changes the annotations here and on the attached members.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use headwater_failover::commit_mode::check_change;
 use headwater_failover::voters_may_elect;
-use headwater_protocol::{CommitMode, Epoch, Error, LastRecord, formats};
+use headwater_protocol::{CommitMode, Epoch, Error, LastRecord};
 use tracing::info;
 
 use super::Rw;
@@ -20,9 +20,11 @@ impl Rw {
         deadline: Instant,
     ) -> Result<LastRecord, Error> {
         let refused = |why: &str| Error::InvalidArgument(format!("cannot change the commit mode: {why}"));
-        let (list, current) = (self.attacher.members.list_with_formats(), self.committer.settings.default);
-        if let Some(old) = list.value.nodes.iter().find(|it| list.formats.of(it.node) < formats::EPOCH_IDS) {
-            return Err(refused(&format!("{} would not keep it as the RW; upgrade that node", old.name)));
+        let (list, current) = (self.attacher.members.member_list(), self.committer.settings.default);
+        if let Some(name) = self.attacher.members.first_not_upgraded() {
+            return Err(refused(&format!(
+                "{name} would not keep it as the RW; upgrade that node and start it"
+            )));
         }
         if self.stop.is_stopped() || self.handover.lock().is_some() {
             return Err(Error::Stopping);
@@ -37,7 +39,8 @@ impl Rw {
                  `election_timeout`, and wait until it serves",
             ));
         }
-        check_change(mode, &list.value, self.tolerance().absent).map_err(|why| refused(&why.to_string()))?;
+        check_change(mode, &list.members, self.tolerance().absent)
+            .map_err(|why| refused(&why.to_string()))?;
         // The new epoch needs a segment. Removals may be waiting for this change (W12).
         let mut health = Default::default();
         self.wal.dir().health().report(&mut health);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_node::{Handled, Identified, Origin, Read, Reply, Write, unblock};
 use headwater_protocol::receipt::producer::ProducerAppend;
-use headwater_protocol::receipt::{IdKind, unguarded_fingerprint};
+use headwater_protocol::receipt::{Fingerprint, IdKind};
 use headwater_protocol::request_id::{RequestId, WriteAttempt};
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
@@ -29,8 +29,8 @@ impl Hashed {
         if let Some((kind, key)) = key {
             let exact_fingerprint = write.fingerprint();
             let unguarded = match &write {
-                // A client's own retries keep their LSNs, and can reach an RW of an earlier release.
-                Write::Commit(commit) if kind == IdKind::Chosen => unguarded_fingerprint(commit),
+                // A client's own retries keep their LSNs.
+                Write::Commit(commit) if kind == IdKind::Chosen => Fingerprint::of_unguarded(commit),
                 _ => None,
             };
             let fingerprint = unguarded.unwrap_or(exact_fingerprint);

@@ -24,7 +24,7 @@ use headwater_node::memory::Memory;
 use headwater_node::reserved::CATALOG;
 use headwater_node::reserved::policies::Policies;
 use headwater_protocol::retention::SHARD as POLICIES;
-use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName, formats};
+use headwater_protocol::{Error, LastRecord, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Change, Receipts, ShardLog, Step, StepKind, Violation};
 use headwater_timestamp::Table;
 use headwater_wal::{AppendError, Appender, Prepared};
@@ -33,7 +33,6 @@ use tokio::sync::watch;
 
 pub(crate) use self::once::{Submission, WriteId};
 pub(crate) use self::quota::{Decide, Deferred, EVICTION_BEHIND};
-use crate::membership::format_gate::FormatGate;
 use crate::write::condition::{Awaited, CommitCondition};
 pub(crate) use prefixes::PrefixChecks;
 
@@ -50,7 +49,7 @@ struct Tentative {
 
 /// What a record does.
 pub(crate) enum Write {
-    /// A format 1 change, and the shard's lowest seqno before it.
+    /// A single append or truncate, and the shard's lowest seqno before it.
     One(Change, Seqno),
     /// An atomic commit. It is empty if the record has only a receipt.
     Commit(Vec<Step>),
@@ -61,7 +60,7 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    /// Format 1 is used wherever it suffices, so that those writes work before every member is upgraded. Without the
+    /// A single append or truncate has a shorter record than a commit. Without the
     /// shard's lowest seqno `lo`, an append counts as creating its shard until it is visible.
     #[inline]
     fn of(steps: impl AsRef<[Step]> + IntoIterator<Item = Step>, lo: Option<Seqno>) -> Write {
@@ -239,7 +238,6 @@ impl Decided {
 pub(crate) struct Writer {
     /// What the records in flight wait for from ROs.
     pub(crate) awaited: Arc<Awaited>,
-    pub(crate) gate: Arc<FormatGate>,
     /// The LSN of this epoch's last change to the retention policies, committed or not.
     pub(crate) policies_changed: watch::Sender<Lsn>,
     log: Arc<ShardLog>,
@@ -250,8 +248,6 @@ pub(crate) struct Writer {
     uncommitted: AtomicU64,
     /// The last result of [`Writer::is_busy`], so that only the first of many waiting writes blocks to find out.
     was_busy: AtomicBool,
-    /// See [`Writer::last_oversized`].
-    last_oversized: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -270,9 +266,6 @@ struct State {
     /// The LSN of this epoch's last receipt for a retry.
     last_retry: Lsn,
     added: quota::Added,
-    /// The LSNs of the format records, committed or not.
-    meta_since: Option<Lsn>,
-    format_4_since: Option<Lsn>,
     /// The newest retention policies and their LSN, committed or not.
     policies: Option<(Bytes, Lsn)>,
     /// The node is stepping down or stopping, and rejects all writes.
@@ -286,7 +279,6 @@ impl Writer {
         in_flight_max: usize,
         entry_bytes_max: usize,
     ) -> Writer {
-        let gate = FormatGate::new(appender.wal().dir().clone(), log.format());
         let state = State {
             appender,
             tentative: HashMap::default(),
@@ -297,14 +289,11 @@ impl Writer {
             taken: Lsn::ZERO,
             last_retry: Lsn::ZERO,
             added: Default::default(),
-            meta_since: log.features().meta_since,
-            format_4_since: log.features().format_4_since,
             policies: Policies::stored(&log),
             refuses: false,
         };
         Writer {
             awaited: Arc::default(),
-            gate,
             policies_changed: watch::Sender::default(),
             log,
             in_flight_max,
@@ -312,7 +301,6 @@ impl Writer {
             memory: Memory::default(),
             uncommitted: AtomicU64::new(0),
             was_busy: AtomicBool::new(false),
-            last_oversized: AtomicU64::new(0),
             state: Mutex::new(state),
         }
     }
@@ -414,16 +402,6 @@ impl State {
             return Err(Error::Overloaded(
                 "the ring buffer has no room for this write until earlier ones commit".into(),
             ));
-        }
-        let format = match write {
-            Write::One(..) => formats::FIRST,
-            Write::Commit(_) | Write::Erasure => formats::COMMITS,
-            Write::Format(format) => format,
-        };
-        if format > formats::FIRST {
-            // Raising the log format cannot be undone, so first check that the WAL accepts the record.
-            self.appender.check(record).map_err(not_appended)?;
-            writer.gate.open(format)?;
         }
         writer.awaited.note(&condition, end);
         let start = wal.appended();

@@ -37,6 +37,7 @@ pub(crate) fn run(input: &[u8]) {
         cluster_id: None,
         keeps_log: false,
         pledged: Epoch::NONE,
+        formats: Default::default(),
     };
     let peer = Peer {
         rw: address.to_string(),
@@ -60,7 +61,7 @@ pub(crate) fn run(input: &[u8]) {
                 connections.push(stream);
             }
         });
-        let _ = attach_to_rw(&peer, ReplicationPosition::default(), Choice::Tcp, None, None);
+        let _ = attach_to_rw(&peer, ReplicationPosition::default(), None, Choice::Tcp, None, None);
         ended.store(true, Ordering::Release);
         drop(TcpStream::connect(address));
     });

@@ -3,7 +3,6 @@
 use std::fmt::Debug;
 
 use bytes::{Buf, BytesMut};
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::frame::{Frame, Outgoing, VERSIONS, oversized, read_opening, split};
 use headwater_protocol::limits::{
     COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, FRAME_BYTES_MAX, HEADS_MAX,
@@ -12,7 +11,6 @@ use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::v2;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -43,7 +41,7 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 fn is_valid(Frame { kind, id, body }: Frame) -> bool {
-    v2::RequestFrame::decode(kind, id, body.clone()).is_ok() || v2::Response::decode(kind, body).is_ok()
+    RequestFrame::decode(kind, id, body.clone()).is_ok() || Response::decode(kind, body).is_ok()
 }
 
 /// What is read has an encoding that says the same.
@@ -51,7 +49,7 @@ fn request(frame: &Frame) {
     let Ok(request) = RequestFrame::decode(frame.kind, frame.id, frame.body.clone()) else { return };
     if let Request::Order(json) = &request.request {
         read_json::<Order>(json);
-        read_json::<WithFormats<Order>>(json);
+        read_json::<Order>(json);
     }
     let mut encoded = BytesMut::new();
     request.encode(&mut encoded);
@@ -74,27 +72,23 @@ fn response(frame: &Frame) {
 
 /// A new request has exactly one encoding, unless the decoder stopped one item past a limit.
 fn any_request(frame: &Frame) {
-    let decoded = v2::RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
-    if !v2::RequestFrame::is_new(frame.kind) && v2::RequestFrame::plain_kind(frame.kind) == frame.kind {
-        let v1 = RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
-        return assert_eq!(decoded.map(|frame| frame.request), v1.map(|frame| frame.request.into()));
-    }
+    let decoded = RequestFrame::decode(frame.kind, frame.id, frame.body.clone());
     let Ok(request) = decoded else { return };
     let is_cut = |items: usize, max: usize| {
         assert!(items <= max + 1, "{items} items were decoded");
         items > max
     };
-    let plain = if let v2::Request::WithId(parts) = &request.request { &parts.1 } else { &request.request };
-    let plain = if let v2::Request::WithMeta(plain) = plain { plain } else { plain };
+    let plain = if let Request::WithId(parts) = &request.request { &parts.1 } else { &request.request };
+    let plain = if let Request::WithMeta(plain) = plain { plain } else { plain };
     let is_cut = match plain {
-        v2::Request::WithMeta(_) | v2::Request::WithId(_) => panic!("a nested request was decoded"),
-        v2::Request::Commit { commit, .. } => {
+        Request::WithMeta(_) | Request::WithId(_) => panic!("a nested request was decoded"),
+        Request::Commit { commit, .. } => {
             let is_cut = is_cut(commit.conditions.len(), COMMIT_CONDITIONS_MAX)
                 | is_cut(commit.operations.len(), COMMIT_OPERATIONS_MAX);
             assert!(commit.check(ENTRY_BYTES_MAX).is_err() || !is_cut, "a part of a commit is accepted");
             is_cut
         }
-        v2::Request::Heads { shards, .. } => is_cut(shards.len(), HEADS_MAX),
+        Request::Heads { shards, .. } => is_cut(shards.len(), HEADS_MAX),
         _ => false,
     };
     let mut encoded = BytesMut::new();
@@ -103,17 +97,14 @@ fn any_request(frame: &Frame) {
 }
 
 fn any_response(frame: &Frame) {
-    let Ok(response) = v2::Response::decode(frame.kind, frame.body.clone()) else { return };
+    let Ok(response) = Response::decode(frame.kind, frame.body.clone()) else { return };
     let mut out = Outgoing::default();
     response.encode(frame.id, &mut out);
     let again = whole(BytesMut::from(&out.copy_to_bytes(out.remaining())[..]));
-    if matches!(
-        response,
-        v2::Response::WithMeta(..) | v2::Response::Feed { .. } | v2::Response::Retention { .. }
-    ) {
+    if matches!(response, Response::WithMeta(..) | Response::Feed { .. } | Response::Retention { .. }) {
         assert_eq!(again, *frame, "the response has another encoding");
     }
-    assert_eq!(v2::Response::decode(again.kind, again.body), Ok(response));
+    assert_eq!(Response::decode(again.kind, again.body), Ok(response));
 }
 
 fn whole(mut encoded: BytesMut) -> Frame {

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use headwater_attach::layout;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::replication::{Members, ToRo, ToRw, Welcome, layers, receive};
+use headwater_protocol::replication::{MemberList, ToRo, ToRw, Welcome, layers, receive};
 use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_wal::{LogCopy, LogIdentity, Receiver, turn_flushing_off};
@@ -25,10 +24,10 @@ pub(crate) fn run(input: &[u8]) {
     read_json::<ToRw>(input);
     read_json::<ToRo>(input);
     read_json::<Order>(input);
-    read_json::<WithFormats<ToRw>>(input);
-    read_json::<WithFormats<ToRo>>(input);
-    read_json::<WithFormats<Order>>(input);
-    read_json::<WithFormats<Members>>(input);
+    read_json::<ToRw>(input);
+    read_json::<ToRo>(input);
+    read_json::<Order>(input);
+    read_json::<MemberList>(input);
     if let Ok(layers::Response::Layers { lineage, end }) = serde_json::from_slice(input) {
         assert_eq!(lineage.shares(&lineage, end), lineage.history.has(end));
     }

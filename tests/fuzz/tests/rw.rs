@@ -14,9 +14,8 @@ use fastrand::Rng;
 use headwater_protocol::frame::{CLIENT, Frame, OPENING_BYTES, REPLICATION, opening, split};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::replication::{ToRo, ToRw, receive, send};
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::v2::{self, RequestFrame};
 use headwater_server::{Program, run_with};
 use serde_json::{Value, json};
 
@@ -139,7 +138,7 @@ fn ask(address: &str, requests: &[u8], random: &mut Rng) {
         }
         // An order would have it stand down, which is no fault.
         if let Ok(request) = RequestFrame::decode(kind, id, body.into())
-            && !matches!(request.request, v2::Request::V1(Request::Order(_)))
+            && !matches!(request.request, Request::Order(_))
         {
             request.encode(&mut out);
         }
@@ -149,9 +148,9 @@ fn ask(address: &str, requests: &[u8], random: &mut Rng) {
     let mut answers = BytesMut::new();
     loop {
         while let Some(Frame { kind, id, body }) = split(&mut answers, FRAME_BYTES_MAX).unwrap() {
-            let answer = v2::Response::decode(kind, body).unwrap();
+            let answer = Response::decode(kind, body).unwrap();
             if id == LAST {
-                assert!(matches!(answer, v2::Response::V1(Response::Status(_))), "{answer:?}");
+                assert!(matches!(answer, Response::Status(_)), "{answer:?}");
                 return;
             }
         }

@@ -8,8 +8,7 @@ use headwater_protocol::Error;
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
-use headwater_protocol::response::Response as V1;
-use headwater_protocol::v2::Response;
+use headwater_protocol::response::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -167,8 +166,8 @@ fn take_native(input: &mut BytesMut, visit: &mut impl FnMut(&[u8])) -> Result<Op
     let malformed = |why| BatchError::Unexpected(format!("{why}"));
     let Some(frame) = frame::split(input, FRAME_BYTES_MAX).map_err(malformed)? else { return Ok(None) };
     match Response::decode(frame.kind, frame.body).map_err(malformed)? {
-        Response::V1(V1::Head { entry, .. }) => entry.iter().for_each(|entry| visit(&entry.data)),
-        Response::V1(V1::Scan { entries, .. } | V1::Watched { entries, .. }) => {
+        Response::Head { entry, .. } => entry.iter().for_each(|entry| visit(&entry.data)),
+        Response::Scan { entries, .. } | Response::Watched { entries, .. } => {
             entries.iter().for_each(|entry| visit(&entry.data));
         }
         Response::Heads { shards, .. } => {
@@ -178,7 +177,7 @@ fn take_native(input: &mut BytesMut, visit: &mut impl FnMut(&[u8])) -> Result<Op
             shards.iter().for_each(|shard| visit(shard.name.as_str().as_bytes()));
         }
         Response::Commit(Outcome::Committed { .. }) => visit(COMMITTED.as_bytes()),
-        Response::V1(V1::Error(error)) => return Err(BatchError::Native(error)),
+        Response::Error(error) => return Err(BatchError::Native(error)),
         other => return Err(BatchError::Unexpected(format!("{other:?}"))),
     }
     Ok(Some(true))

@@ -4,7 +4,8 @@ use bytes::BytesMut;
 use headwater_client::{Client, Options, ReadFrom};
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
-use headwater_protocol::v2::{Request, RequestFrame, Response};
+use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::response::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

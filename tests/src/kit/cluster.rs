@@ -1,8 +1,9 @@
 //! Builds clusters whose nodes differ from each other, and waits for their roles.
 
-use headwater_client::{Client, Options};
+use headwater_client::{Bytes, Client, Options, ShardName};
+use headwater_harness::old_log::write_old_log;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{Epoch, Seqno, ShardName};
+use headwater_protocol::{Epoch, Seqno};
 
 use super::NodeExt;
 use super::flags::Flag;
@@ -17,6 +18,14 @@ pub trait ClusterExt {
 
     /// Every node, the RW first.
     fn nodes_mut(&mut self) -> impl Iterator<Item = &mut Node>;
+
+    /// Like `Cluster::start`, but the RW starts on a log from [`write_old_log`].
+    async fn start_from_old_log(
+        flags: &[Flag<'_>],
+        transports: &[&str],
+        format: u32,
+        entries: impl IntoIterator<Item = (ShardName, Bytes)>,
+    ) -> Cluster;
 
     /// Sets flags on every node, for its next start.
     fn set_all(&mut self, flags: &[Flag]) -> &mut Cluster;
@@ -122,6 +131,20 @@ impl ClusterExt for Cluster {
             let theirs = node.state().await;
             assert!(ours == theirs, "{} differs: {:?} vs. {:?}", node.name(), bounds(&theirs), bounds(&ours));
         }
+    }
+
+    async fn start_from_old_log(
+        flags: &[Flag<'_>],
+        transports: &[&str],
+        format: u32,
+        entries: impl IntoIterator<Item = (ShardName, Bytes)>,
+    ) -> Cluster {
+        let mut cluster = Cluster::stopped(transports);
+        write_old_log(&cluster.rw.data_dir(), format, entries);
+        cluster.history().waive("the log starts with entries that no client wrote");
+        cluster.rw.set_flags(flags);
+        cluster.start_all().await;
+        cluster
     }
 }
 

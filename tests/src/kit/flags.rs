@@ -12,9 +12,6 @@ pub const API: [Flag; 2] = [HTTP, ("http-api", "on")];
 /// Enables the PostgreSQL listener.
 pub const PG_LISTEN: Flag = ("pg-listen", "127.0.0.1:0");
 
-/// Keeps a new cluster in the log format whose entries have no LSNs.
-pub const FORMAT_2: Flag = ("log-format-max", "2");
-
 /// RW settings under which neither the epoch lease nor a read lease expires on a busy machine.
 pub const LONG_LEASES: [Flag; 2] = [("lease", "30s"), ("read-lease-duration", "10s")];
 

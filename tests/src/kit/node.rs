@@ -153,16 +153,16 @@ impl NodeExt for Node {
     }
 
     async fn history_status(&self) -> HistoryStatus {
-        self.report().await.history.expect("the node has a data directory")
+        self.status().await.history.expect("the node has a data directory")
     }
 
     async fn has_problem(&self, kind: ProblemKind) -> bool {
-        self.report().await.problems().iter().any(|problem| problem.kind == kind)
+        self.status().await.problems().iter().any(|problem| problem.kind == kind)
     }
 
     async fn until_problem(&self, kind: ProblemKind) {
         let what = format!("it reports {}", kind.name());
-        self.until_report(&what, |report| report.problems().iter().any(|problem| problem.kind == kind)).await;
+        self.until(&what, |report| report.problems().iter().any(|problem| problem.kind == kind)).await;
     }
 
     async fn until_archived(&self, lsn: Lsn) {

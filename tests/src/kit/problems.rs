@@ -9,7 +9,7 @@ use crate::cluster::{Node, eventually};
 /// Waits until the node no longer reports the problem.
 pub async fn until_cleared(node: &Node, kind: ProblemKind) {
     let what = format!("{} has ended", kind.name());
-    node.until_report(&what, |report| report.problems().iter().all(|problem| problem.kind != kind)).await;
+    node.until(&what, |report| report.problems().iter().all(|problem| problem.kind != kind)).await;
 }
 
 /// Waits until the metrics, the status page, `status` and `doctor` all show the problem on `node`.

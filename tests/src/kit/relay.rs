@@ -11,12 +11,9 @@ use std::io;
 use std::sync::Arc;
 
 use headwater_protocol::frame::OPENING_BYTES;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
-
-/// The position of the highest protocol version in a preamble.
-const VERSION_AT: usize = 8;
 
 /// A listener on a free loopback port. Dropping it closes the listener and its connections.
 #[must_use = "dropping a relay closes it"]
@@ -73,15 +70,6 @@ impl Relay {
         .await
     }
 
-    /// Makes `node` negotiate this protocol version. The node still executes any newer request that a client sends.
-    pub async fn with_protocol(node: &str, version: u8) -> Relay {
-        Relay::start(node, move |mut client, mut node| async move {
-            pass_preambles(&mut client, &mut node, Some(version)).await?;
-            copy_bidirectional(&mut client, &mut node).await.map(drop)
-        })
-        .await
-    }
-
     /// Where it listens.
     pub fn address(&self) -> &str {
         &self.address
@@ -93,13 +81,10 @@ impl Relay {
     }
 }
 
-/// Passes the client's preamble on, with `version` as its highest protocol version, and then the node's.
-async fn pass_preambles(client: &mut TcpStream, node: &mut TcpStream, version: Option<u8>) -> io::Result<()> {
+/// Passes the client's preamble on, and then the node's.
+async fn pass_preambles(client: &mut TcpStream, node: &mut TcpStream) -> io::Result<()> {
     let mut preamble = [0; OPENING_BYTES];
     client.read_exact(&mut preamble).await?;
-    if let Some(version) = version {
-        preamble[VERSION_AT] = version;
-    }
     node.write_all(&preamble).await?;
     node.read_exact(&mut preamble).await?;
     client.write_all(&preamble).await

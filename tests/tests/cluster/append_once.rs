@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use headwater_client::{Client, Commit, CommitMode, Options, RECEIPTS_KEPT};
 use headwater_tests::cluster::{Cluster, connect};
 use headwater_tests::kit::{
-    ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
-    shard as name,
+    ClusterExt, Fault, FaultyRelay, HeldRequest, NodeExt, Relay, cli_at, committed, is_write, options_at,
+    scan_data, seqno, shard as name,
 };
 use serde_json::json;
 
@@ -118,12 +118,19 @@ async fn a_repetition_waits_for_its_commit_mode() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plain_append_names_the_command_that_settles_it() {
-    // From log format 4 on, the command resolves a lost response itself.
-    let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
+    let cluster = Cluster::start(&[], &[]).await;
     let rw = cluster.rw.address();
     cli_at(rw, "append s zero").json().await;
-    let relay = FaultyRelay::start(rw, Fault::LoseResponse(is_write)).await;
-    let (code, failure) = cli_at(relay.address(), "append s one").json().await;
+    // The command would resolve one lost response itself, so all are lost.
+    let lose_responses = |held: HeldRequest| async move {
+        let response = held.execute().await?;
+        if is_write(&held.request) {
+            return Err(std::io::ErrorKind::ConnectionAborted.into());
+        }
+        held.respond(&response).await
+    };
+    let relay = Relay::with_hook(rw, lose_responses).await;
+    let (code, failure) = cli_at(relay.address(), "append s one --timeout 2s").json().await;
     assert_eq!((code, &failure["error"]["seqno"]), (4, &json!(1)), "{failure}");
     let advised = failure["error"]["message"].as_str().unwrap().split('`').nth(1).unwrap();
     assert_eq!(cli_at(rw, &format!("{advised} s one")).json().await.0, 3);

@@ -290,7 +290,7 @@ async fn archiving_resumes_after_an_outage() {
     writer
         .write_slowly_while("no gap is logged", || !cluster.rw.log().contains("the archive has a gap"))
         .await;
-    cluster.rw.until_report("it reports the gap", |report| report.archive.as_ref().unwrap().has_gap).await;
+    cluster.rw.until("it reports the gap", |report| report.archive.as_ref().unwrap().has_gap).await;
     fs::remove_file(&archive).unwrap();
     fs::rename(&aside, &archive).unwrap();
     writer.write(300).await;

@@ -38,7 +38,7 @@ async fn started_watch(cluster: &Cluster, read_from: ReadFrom) -> (Client, Watch
 }
 
 fn is_other_cluster(error: &ClientError) -> bool {
-    matches!(error, ClientError::NotHeadwater { why, .. } if why.contains("another cluster"))
+    matches!(error, ClientError::OtherCluster { why, .. } if why.contains("another cluster"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,7 +74,7 @@ impl Scene {
             ro.until("it knows of the other", |status| status.members.nodes.len() == 3).await;
         }
         for ro in &cluster.ros {
-            ro.until_report("it has caught up", |ro| !ro.failover.as_ref().unwrap().catching_up).await;
+            ro.until("it has caught up", |ro| !ro.failover.catching_up).await;
         }
         let lsn = write(&cluster.rw, "older", PATIENCE).await.unwrap();
         let is_everywhere = |status: &NodeStatus| {

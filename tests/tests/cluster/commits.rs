@@ -3,12 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use headwater_client::{ClientError, Commit, Consistency, Effect, ErrorKind, Options, Outcome, ReadFrom};
+use headwater_client::{ClientError, Commit, Consistency, Effect, ErrorKind, Outcome};
 use headwater_protocol::limits::COMMIT_OPERATIONS_MAX;
-use headwater_tests::cluster::{Cluster, connect};
-use headwater_tests::kit::{
-    ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, options_at, scan_data, seqno, shard as name,
-};
+use headwater_tests::cluster::Cluster;
+use headwater_tests::kit::{ClusterExt, NodeExt, cli_at, committed, scan_data, seqno, shard as name};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,30 +112,6 @@ async fn import_writes_batches_within_the_limit_of_the_rw() {
     assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, log[..303]);
     let (_, wal) = cluster.rw.cli(&format!("wal check {}", cluster.rw.data_dir().display())).json().await;
     assert!(wal["records"].as_u64().unwrap() < 20, "{wal}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_protocol_1_is_named_or_avoided() {
-    let cluster = Cluster::start(&[], &["tcp"]).await;
-    let old_rw = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    let client = connect(Options { read_from: ReadFrom::Rw, ..options_at(old_rw.address()) }).await;
-    let errors = [
-        client.delete(&name("s")).await.unwrap_err(),
-        client.heads(&[], Consistency::Strong).await.unwrap_err(),
-    ];
-    for error in errors {
-        assert!(error.is_upgrade_needed() && error.kind() == ErrorKind::Determinate, "{error}");
-        assert!(error.to_string().contains(old_rw.address()), "{error}");
-    }
-
-    let dir = cluster.dir.path().join("logs");
-    let log = write_log(&dir, [1; 5].into_iter());
-    assert_eq!(cli_at(old_rw.address(), &format!("import {}", dir.display())).json().await.0, 0);
-    assert_eq!(scan_data(&client, "s").await, log);
-
-    let old_ro = FaultyRelay::start(cluster.ros[0].address(), Fault::OldProtocol).await;
-    let (code, heads) = cli_at(old_ro.address(), "heads s").json().await;
-    assert_eq!((code, &heads["served"]), (0, &json!("rw")), "{heads}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

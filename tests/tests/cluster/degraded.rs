@@ -19,15 +19,14 @@ async fn write(rw: &Node, shard: &str) {
 async fn an_idle_cluster_has_no_problems_and_no_lag() {
     let cluster = Cluster::start_of_equals(&[HTTP, ("lease", "60s")], &["tcp"]).await;
     let ro = &cluster.ros[0];
-    let report = ro.until_report("the last heartbeat is old", |report| {
-        report.health.as_ref().unwrap().staleness_ms.is_some_and(|ms| ms > 1500)
-    });
+    let report = ro
+        .until("the last heartbeat is old", |report| report.health.staleness_ms.is_some_and(|ms| ms > 1500));
     let report = report.await;
     assert_eq!(report.upstream.as_ref().unwrap().lag_ms, Some(0));
     assert_eq!(report.problems(), []);
-    let (reported, actual) = (report.health.unwrap().memory_bytes.unwrap(), ro.memory_bytes());
+    let (reported, actual) = (report.health.memory_bytes.unwrap(), ro.memory_bytes());
     assert!((actual / 2..actual * 2).contains(&reported), "{reported} of {actual}");
-    cluster.rw.until_report("it has no problems", |report| report.problems().is_empty()).await;
+    cluster.rw.until("it has no problems", |report| report.problems().is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,9 +57,9 @@ async fn lost_nodes_are_shown() {
     cluster.ros[0].kill();
     until_shown(&cluster.rw, TooFewReplicas).await;
     cluster.rw.until_problem(MemberMissing).await;
-    cluster.rw.until_report("its lease expires", |rw| rw.health.as_ref().unwrap().quorum_lease_expired).await;
+    cluster.rw.until("its lease expires", |rw| rw.health.quorum_lease_expired).await;
     cluster.ros[0].start().await;
-    cluster.rw.until_report("it has no problems", |report| report.problems().is_empty()).await;
+    cluster.rw.until("it has no problems", |report| report.problems().is_empty()).await;
     cluster.rw.kill();
     until_shown(&cluster.ros[0], Detached).await;
 }

@@ -19,7 +19,7 @@ use headwater_embedded::{
     Choice, OpenError, Options, ReadLeaseState, Replica, ReplicaOptions, ReplicaStatus, Seqno, ShardName,
     blocking,
 };
-use headwater_protocol::status::{EmbeddedReplica, NodeReport};
+use headwater_protocol::status::{EmbeddedReplica, NodeStatus};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::kit::{NodeExt, shard};
 
@@ -27,7 +27,7 @@ async fn open(node: &Node, replica: ReplicaOptions) -> Replica {
     Replica::open(node.options(), replica).await.unwrap()
 }
 
-fn listed(report: &NodeReport) -> &[EmbeddedReplica] {
+fn listed(report: &NodeStatus) -> &[EmbeddedReplica] {
     &report.embedded.as_ref().unwrap().replicas
 }
 

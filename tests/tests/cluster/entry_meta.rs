@@ -2,17 +2,15 @@
 
 use std::time::UNIX_EPOCH;
 
-use futures_util::future::join_all;
 use headwater_client::Consistency::Strong;
 use headwater_client::{
     Client, Commit, CommitMode, Connection, EntryMeta, Lsn, Options, PrefixCursor, PrefixEvent, PrefixWatch,
     Promotion, ReadFrom, Seqno, SnapshotReader, Watch,
 };
-use headwater_protocol::v2::Request;
+use headwater_protocol::request::Request;
 use headwater_tests::cluster::{Cluster, PATIENCE, connect};
-use headwater_tests::kit::flags::FORMAT_2;
 use headwater_tests::kit::{
-    Action, ClusterExt, NodeExt, Relay, append_to, cli_at, committed, interleave_with_meta, reader_at, seqno,
+    Action, ClusterExt, NodeExt, append_to, cli_at, committed, interleave_with_meta, reader_at, seqno,
     shard as name,
 };
 use serde_json::{Value, json};
@@ -124,15 +122,10 @@ async fn long_reads_keep_entries_and_metadata_aligned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_from_before_the_upgrade_have_none() {
-    let mut cluster = Cluster::start(&[FORMAT_2], &["tcp"]).await;
-    let old = cluster.unrecorded_client().await;
-    append_to(&old, &["s", "s"]).await;
-    assert_eq!(all_reads(&old).await, [None, None]);
-    cluster.rw.unset("log-format-max");
-    cluster.crash_rw().await;
-    cluster.all_attached().await;
+    let old = [(name("s"), "x".into()), (name("s"), "x".into())];
+    let cluster = Cluster::start_from_old_log(&[], &["tcp"], 1, old).await;
     let client = cluster.unrecorded_client().await;
-    client.upgrade_format().await.unwrap();
+    assert_eq!(all_reads(&client).await, [None, None]);
     let lsn = append_to(&client, &["other", "s"]).await;
     for node in cluster.nodes() {
         assert_eq!(
@@ -177,20 +170,6 @@ async fn watches_keep_their_metadata_across_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_an_older_protocol_receives_plain_requests() {
-    let cluster = Cluster::start(&[], &[]).await;
-    let lsn = append_to(&cluster.unrecorded_client().await, &["s", "s"]).await;
-    let address = cluster.rw.address();
-    let relays = join_all([1, 2, 3].map(|version| Relay::with_protocol(address, version))).await;
-    let speaking = async |version: usize| reader_at(relays[version - 1].address()).await;
-    let first = speaking(1).await;
-    assert_eq!(basic_reads(&first).await, [None, None]);
-    assert!(first.tail_with_meta(&name("s"), 1, Strong).await.unwrap_err().is_upgrade_needed());
-    assert_eq!(all_reads(&speaking(2).await).await, [None, None]);
-    assert_eq!(positions(&all_reads(&speaking(3).await).await), [Some((lsn, 0)), Some((lsn, 1))]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn only_watches_that_opt_in_request_metadata() {
     let cluster = Cluster::start(&[], &[]).await;
     let (rw, shard) = (cluster.rw.address(), &name("s"));
@@ -212,9 +191,8 @@ async fn only_watches_that_opt_in_request_metadata() {
     };
     let check = async |request| {
         // T6: the prefix watch's scan needs LSNs, to tell the shards of one name apart.
-        let is_scan = |request: &Request| {
-            matches!(request, Request::V1(headwater_protocol::request::Request::Scan { .. }))
-        };
+        let is_scan =
+            |request: &Request| matches!(request, headwater_protocol::request::Request::Scan { .. });
         let is_expected =
             if let Request::WithMeta(plain) = &request { is_scan(plain) } else { !is_scan(&request) };
         assert!(is_expected, "{request:?}");

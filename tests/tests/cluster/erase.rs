@@ -60,8 +60,7 @@ async fn x3_an_ro_erases_although_the_log_has_stopped_growing() {
     fill(&cluster, 200..250).await;
     cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
     cluster.rw.pause();
-    ro.until_report("it has erased", |report| report.erasure.as_ref().is_some_and(|it| !it.log_pending))
-        .await;
+    ro.until("it has erased", |report| report.erasure.as_ref().is_some_and(|it| !it.log_pending)).await;
     assert_eq!(copies(&ro.data_dir()), [] as [PathBuf; 0]);
     ro.kill();
     cluster.rw.resume();
@@ -79,7 +78,7 @@ async fn x1_an_erasure_that_a_failover_has_lost_does_not_count() {
     cluster.unrecorded_client().await.erase().await.unwrap();
     cluster
         .rw
-        .until_report("it has erased", |report| {
+        .until("it has erased", |report| {
             report.erasure.as_ref().is_some_and(|it| !it.log_pending && it.history_files == 0)
         })
         .await;
@@ -112,7 +111,7 @@ async fn erase_from_archive(offload_above: &str, switches_over: bool) {
     }
     write_and_remove(&cluster).await;
     let is_layer = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "parquet");
-    cluster.rw.until_report("a file is archived", |_| copies(archive.path()).iter().any(is_layer)).await;
+    cluster.rw.until("a file is archived", |_| copies(archive.path()).iter().any(is_layer)).await;
     if switches_over {
         cluster.unrecorded_client().await.promote(&Promotion::default()).await.unwrap();
     }

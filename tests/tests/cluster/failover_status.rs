@@ -7,7 +7,7 @@ use headwater_tests::kit::{ClusterExt, NodeExt, until_cleared};
 
 async fn until_tolerates(rw: &Node, writes: usize, failover: usize) -> String {
     let what = format!("it tolerates {writes} and {failover} failures");
-    rw.until_report(&what, |report| {
+    rw.until(&what, |report| {
         report.tolerance.as_ref().is_some_and(|it| (it.writes, it.failover) == (writes, failover))
     })
     .await;

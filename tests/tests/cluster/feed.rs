@@ -10,12 +10,12 @@ use headwater_client::{
     ChangeKind, Client, ClientError, Commit, Feed, FeedChange, FeedError, FeedPosition, FeedStart,
 };
 use headwater_tests::cluster::Cluster;
-use headwater_tests::kit::flags::{FORMAT_2, STATE_ONLY};
+use headwater_tests::kit::flags::STATE_ONLY;
 use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 use tokio::time::timeout;
 
 use crate::fixtures::feed::{assert_filled, next, read, take};
-use crate::fixtures::history::{SHARDS, TINY, fill};
+use crate::fixtures::history::{SHARDS, TINY, entries_below, fill};
 
 /// The error that ends a feed without another change.
 async fn failure(feed: &mut Feed) -> ClientError {
@@ -98,10 +98,7 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
     }
     let all = take(&mut follower, 20_003).await;
     assert!(all.iter().map(|(change, _)| &change.shard).eq(shards.iter().chain(&shards[..3]).chain(&shards)));
-    cluster
-        .rw
-        .until_report("it evicts", |report| report.history.as_ref().unwrap().data_bytes > 3 << 20)
-        .await;
+    cluster.rw.until("it evicts", |report| report.history.as_ref().unwrap().data_bytes > 3 << 20).await;
     assert!(read(&client, "p/", Beginning).await == all);
 
     committed(&client, shards.iter().fold(Commit::new(), Commit::delete)).await;
@@ -114,19 +111,15 @@ async fn o1_the_largest_commits_stay_whole_and_a_gap_in_all_their_shards_is_coun
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_from_before_the_upgrade_come_first_by_name() {
-    let mut cluster = Cluster::start(&[FORMAT_2, ("evict-above", "64KiB")], &["tcp"]).await;
-    fill(&cluster, 0..100).await;
+    let cluster =
+        Cluster::start_from_old_log(&[("evict-above", "64KiB")], &["tcp"], 1, entries_below(100)).await;
     let client = cluster.ros[0].reader().await;
-    assert!(failure(&mut client.feed("", Beginning, Eventual)).await.is_upgrade_needed());
-    cluster.rw.unset("log-format-max");
-    cluster.crash_rw().await;
-    client.upgrade_format().await.unwrap();
     let old = read(&client, "", Beginning).await;
     let keys = old.iter().map(|(change, _)| (change.shard.as_str(), change.seqno.get(), change.meta));
     assert!(keys.eq(SHARDS.into_iter().flat_map(|shard| (0..100).map(move |seqno| (shard, seqno, None)))));
 
     fill(&cluster, 100..110).await;
-    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 300).await;
+    cluster.rw.until("it evicts", |report| report.history.as_ref().unwrap().entries > 300).await;
     client.truncate(&name("b"), seqno(51)).await.unwrap();
     let rw = cluster.rw.reader().await;
     let rest = read(&rw, "", After(old[150].1.clone())).await;

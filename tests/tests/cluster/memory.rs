@@ -17,8 +17,10 @@ use headwater_client::{Cas, ClientError};
 use headwater_protocol::commit::{Commit, Outcome};
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 use headwater_protocol::status::MemoryStatus;
-use headwater_protocol::{Error, Seqno, ShardName, v2};
+use headwater_protocol::{Error, Seqno, ShardName};
 use headwater_tests::cluster::{Node, PATIENCE, eventually};
 use headwater_tests::kit::{NodeExt, exchange, seqno, shard as name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,7 +42,7 @@ fn ro(dir: &Path, rw: &Node) -> Node {
 }
 
 async fn memory(node: &Node) -> MemoryStatus {
-    node.report().await.memory.expect("the node has a quota")
+    node.status().await.memory.expect("the node has a quota")
 }
 
 /// Appends entries of `bytes` to a new shard, until there are `count` or the quota is exhausted. Returns their number.
@@ -51,7 +53,7 @@ async fn fill(node: &Node, shard: &str, bytes: usize, count: u64) -> u64 {
         let expected = written.checked_sub(1).map(seqno);
         match connection.compare_and_set(&name(shard), expected, data.clone(), PATIENCE).await {
             Ok(Cas::Committed(..)) => {}
-            Err(ClientError::Refused(error)) if error.is_memory_quota() => return written,
+            Err(error) if error.is_memory_quota() => return written,
             other => panic!("entry {written}: {other:?}"),
         }
     }
@@ -65,8 +67,8 @@ async fn truncate(node: &Node, shard: &str, count: u64) {
 
 /// Sends one atomic commit, without retries.
 async fn commit(node: &Node, commit: Commit) -> Result<(), Error> {
-    match exchange(node, 60_000, v2::Request::Commit { commit, mode: None }).await {
-        v2::Response::Commit(Outcome::Committed { .. }) => Ok(()),
+    match exchange(node, 60_000, Request::Commit { commit, mode: None }).await {
+        Response::Commit(Outcome::Committed { .. }) => Ok(()),
         other => Err(other.error().unwrap_or_else(|| panic!("{other:?}")).clone()),
     }
 }

@@ -66,7 +66,7 @@ async fn fill_half(rw: &Node, target: &Target) {
     for batch in jobs::data() {
         write(batch).await;
     }
-    while rw.report().await.memory.is_some_and(|memory| memory.used_bytes < memory.quota_bytes / 2) {
+    while rw.status().await.memory.is_some_and(|memory| memory.used_bytes < memory.quota_bytes / 2) {
         write(Batch::append([("filler".into(), vec![7; 512 << 10].into())])).await;
     }
 }
@@ -117,7 +117,7 @@ async fn run(seed: u64, extra_clients: usize) {
 
     for node in [&rw, &ro] {
         // The remaining connection is the one that requests the status.
-        let is_freed = async || (node.report().await.memory?.client_bytes <= CONNECTION_BYTES).then_some(());
+        let is_freed = async || (node.status().await.memory?.client_bytes <= CONNECTION_BYTES).then_some(());
         eventually("the clients' memory is freed", is_freed).await;
         let connection = node.direct().await;
         for (client, outcome) in crowd.iter().zip(&outcomes) {

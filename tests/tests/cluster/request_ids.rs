@@ -9,7 +9,6 @@ use headwater_client::{
     Cas, Client, Commit, CommitMode, ErrorKind, Outcome, Promotion, RetentionPolicy, Seqno,
 };
 use headwater_protocol::receipt;
-use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
 use headwater_tests::cluster::{Cluster, connect, eventually};
 use headwater_tests::kit::{
     ClusterExt, Fault, FaultyRelay, NodeExt, cli_at, committed, is_write, options_at, scan_data, seqno,
@@ -210,53 +209,6 @@ async fn the_cli_puts_and_takes_ids_and_bad_input_writes_nothing() {
         assert!(error.contains(cause), "{error}");
     }
     assert_eq!(scan_data(&cluster.unrecorded_client().await, "s").await, ["2"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_older_rw_gives_the_same_results_and_refuses_an_id() {
-    let clusters = [Cluster::start(&[], &[]).await, Cluster::start(&[], &[]).await];
-    let relay = FaultyRelay::start(clusters[1].rw.address(), Fault::Protocol3).await;
-    let new = clusters[0].unrecorded_client().await;
-    let old = connect(options_at(relay.address())).await;
-    let mut random = fastrand::Rng::with_seed(1);
-    for _ in 0..300 {
-        let (shard, near) = (name(&random.u8(..20).to_string()), seqno(random.u64(..3)));
-        let data = || "x".into();
-        let actions = [
-            Action::Append(data()),
-            Action::Put(data()),
-            Action::Recreate(data()),
-            Action::Truncate(near),
-            Action::Delete,
-        ];
-        let mut write = ShardWrite::new(&shard, random.choice(actions).unwrap());
-        let preconditions =
-            [Precondition::Absent, Precondition::Exists, Precondition::HeadIn(vec![seqno(9), near])];
-        write.precondition = match (&write.action, random.choice(preconditions).filter(|_| random.bool())) {
-            // No endpoint sends these.
-            (Action::Recreate(_), _) | (Action::Delete, Some(Precondition::Absent)) => None,
-            (_, precondition) => precondition.map(Box::new),
-        };
-        let result = async |client: &Client| match client.write_shard(&write).await {
-            Ok((Outcome::Committed { effects, .. }, _)) => format!("{effects:?}"),
-            Ok((Outcome::Conflict { head, deleted, .. }, _)) => format!("{head:?} {deleted}"),
-            other => format!("{other:?}"),
-        };
-        assert_eq!(result(&new).await, result(&old).await, "{write:?}");
-    }
-    // Each side recognizes the receipts that the other has written.
-    let upgraded = clusters[1].unrecorded_client().await;
-    let [producer, shard] = ["p", "s"].map(name);
-    for (sequence, clients) in (0..).zip([[&old, &upgraded], [&upgraded, &old], [&old, &old]]) {
-        for (client, repeated) in clients.into_iter().zip([false, true]) {
-            let done = client.append_once(&producer, sequence, &shard, "x".into()).await.unwrap();
-            assert_eq!((done.seqno.get(), done.repeated), (sequence, repeated));
-        }
-    }
-    let skip =
-        async |client: &Client| client.append_once(&producer, 9, &shard, "x".into()).await.unwrap_err();
-    assert_eq!(skip(&upgraded).await, skip(&old).await);
-    assert!(old.with_request_id("id").put(&shard, "x".into()).await.unwrap_err().is_upgrade_needed());
 }
 
 #[tokio::test(flavor = "multi_thread")]

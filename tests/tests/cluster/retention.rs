@@ -12,10 +12,10 @@ use headwater_client::{Client, Commit, FeedError, FeedStart, RetentionPolicy};
 use headwater_protocol::retention::SHARD;
 use headwater_protocol::status::RetentionStatus;
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
-use headwater_tests::kit::flags::{FORMAT_2, FREQUENT_RETENTION, STATE_ONLY};
+use headwater_tests::kit::flags::{FREQUENT_RETENTION, STATE_ONLY};
 use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
 
-use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, fill};
+use crate::fixtures::history::{SHARDS, TINY, assert_entries, assert_serves, data, entries_below, fill};
 
 fn policy(prefix: &str) -> RetentionPolicy {
     RetentionPolicy::new(prefix)
@@ -26,7 +26,7 @@ async fn set(client: &Client, policy: RetentionPolicy) {
 }
 
 async fn until(rw: &Node, what: &str, condition: impl Fn(&RetentionStatus) -> bool) -> RetentionStatus {
-    rw.until_report(what, |report| report.retention.as_ref().is_some_and(&condition)).await.retention.unwrap()
+    rw.until(what, |report| report.retention.as_ref().is_some_and(&condition)).await.retention.unwrap()
 }
 
 /// Waits for a whole pass that starts after this call.
@@ -148,16 +148,11 @@ async fn t1_concurrent_policies_all_apply_up_to_their_size_limit_with_the_smalle
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t1_policies_need_log_format_3_and_then_cover_older_entries() {
-    let mut cluster = Cluster::start(&[FREQUENT_RETENTION, FORMAT_2], &[]).await;
-    fill(&cluster, 0..10).await;
+async fn t1_policies_are_protected_and_cover_entries_without_an_lsn() {
+    let cluster = Cluster::start_from_old_log(&[FREQUENT_RETENTION], &[], 1, entries_below(10)).await;
     let hour = policy("").with_max_age(Duration::from_secs(3600));
-    assert!(cluster.unrecorded_client().await.set_retention(&hour).await.unwrap_err().is_upgrade_needed());
-    cluster.rw.kill();
-    cluster.rw.unset("log-format-max").start().await;
     let client = cluster.unrecorded_client().await;
     let shard = name(SHARD);
-    client.upgrade_format().await.unwrap();
     set(&client, hour.clone()).await;
     assert_eq!(client.set_retention(&hour).await, Ok(false));
     for error in [

@@ -2,10 +2,10 @@
 
 use headwater_client::Commit;
 use headwater_protocol::Error;
+use headwater_protocol::request::Request;
 use headwater_protocol::status::ProblemKind::RetentionUnenforced;
-use headwater_protocol::v2::Request;
 use headwater_tests::cluster::{Cluster, eventually};
-use headwater_tests::kit::flags::{FORMAT_2, HTTP};
+use headwater_tests::kit::flags::HTTP;
 use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, cli_at, committed, http_get, interleave, scan_data, shard as name,
     until_cleared, until_shown,
@@ -89,8 +89,8 @@ async fn policies_are_set_listed_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_arguments_and_log_format_2_change_nothing() {
-    let cluster = Cluster::start(&[FORMAT_2], &[]).await;
+async fn invalid_arguments_change_nothing() {
+    let cluster = Cluster::start(&[], &[]).await;
     let rw = cluster.rw.address();
     for (args, why) in [
         ("set a", "--keep-all"),
@@ -108,17 +108,13 @@ async fn invalid_arguments_and_log_format_2_change_nothing() {
     ] {
         assert_has(&run(rw, args, 2).1, why);
     }
-    let (code, json) = cli_at(rw, "retention set a --max-entries 1").json().await;
-    assert_eq!((code, &json["error"]["reason"]), (1, &json!("upgrade-needed")), "{json}");
-    assert_has(&json.to_string(), "upgrade-format");
     run(rw, "remove a", 5);
     assert_eq!(text(rw, "list"), "no retention policies");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_exit_code_is_that_of_the_write() {
-    // From log format 4 on, the command would resend a lost write until its deadline.
-    let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
+    let cluster = Cluster::start(&[], &[]).await;
     let rw = cluster.rw.address();
     for args in ["retention set a --keep-all", "retention remove a"] {
         let lose_write = async |request| match request {
@@ -128,7 +124,8 @@ async fn the_exit_code_is_that_of_the_write() {
             }
             _ => Action::Forward,
         };
-        let with_mode = format!("{args} --commit applied:2");
+        // The command resends a lost write until its deadline.
+        let with_mode = format!("{args} --commit applied:2 --timeout 1s");
         let (code, json) =
             interleave(rw, async |relay| cli_at(relay, &with_mode).json().await, lose_write).await;
         assert!(code == 4 && json.to_string().contains("Repeat this command"), "{json}");

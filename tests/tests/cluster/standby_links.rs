@@ -46,7 +46,7 @@ fn standby(peer: &Peer) -> StandbyLink {
 }
 
 fn attach(peer: &Peer, standby: Option<StandbyLink>) -> Attached {
-    attach_to_rw(peer, ReplicationPosition::default(), Choice::Auto, None, standby).unwrap().value
+    attach_to_rw(peer, ReplicationPosition::default(), None, Choice::Auto, None, standby).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,7 +133,7 @@ async fn s6_only_its_own_replica_attaches_with_a_standby_link_and_only_in_its_ep
     let mut cluster = Cluster::start(&LONG_LEASES, &[]).await;
     let mut peer = peer(&cluster.rw).await;
     let own = standby(&peer);
-    assert_eq!(cluster.rw.report().await.embedded.unwrap().replicas, []);
+    assert_eq!(cluster.rw.status().await.embedded.unwrap().replicas, []);
     assert_eq!(attach(&peer, Some(own)).link.transport(), headwater_rdma::Transport::Shm);
 
     let of_another = standby(&peer);
@@ -154,6 +154,6 @@ async fn the_rw_shows_why_an_embedded_replica_does_not_use_rdma() {
     let cluster = Cluster::start(&LONG_LEASES, &[]).await;
     let attached = attach(&peer(&cluster.rw).await, None);
     attached.link.write(region::PROGRESS, RDMA_FALLBACK, &[RdmaFallback::Mtu as u64]).unwrap();
-    let cause = async || cluster.rw.report().await.embedded?.replicas.pop()?.rdma_fallback;
+    let cause = async || cluster.rw.status().await.embedded?.replicas.pop()?.rdma_fallback;
     assert_eq!(eventually("the RW has the cause", cause).await, "mtu");
 }

@@ -6,11 +6,11 @@ use std::ops::Range;
 use headwater_protocol::status::HistoryStatus;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::kit::NodeExt;
-use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::flags::PG_LISTEN;
 
 use crate::persist::connect;
 use crate::raw::Raw;
-use crate::script::{in_format_2, play, sessions, summary};
+use crate::script::{from_format_1, play, sessions, summary};
 
 const QUOTA: (&str, &str) = ("memory-quota", "128KiB");
 const BEGIN: &str = "0: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
@@ -26,7 +26,7 @@ async fn session(node: &Node) -> [Raw; 1] {
 }
 
 async fn history(node: &Node) -> HistoryStatus {
-    node.report().await.history.unwrap()
+    node.status().await.history.unwrap()
 }
 
 async fn result([session]: &mut [Raw; 1], sql: &str) -> String {
@@ -53,11 +53,10 @@ async fn fill(cluster: &Cluster, shards: &[&str], seqnos: Range<u64>, bytes: usi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_equal_those_of_a_node_that_evicts_nothing() {
-    let mut cluster = in_format_2(0).await;
-    fill(&cluster, &["a", "b", "idle", "old"], 0..5, 500).await;
-    cluster.rw.unset(FORMAT_2.0).set(QUOTA.0, QUOTA.1);
-    cluster.crash_rw().await;
-    cluster.client().await.upgrade_format().await.unwrap();
+    let old = ["a", "b", "idle", "old"]
+        .into_iter()
+        .flat_map(|shard| (0..5).map(|n| (shard.into(), format!("{n:500}"))));
+    let cluster = from_format_1(&[QUOTA], old).await;
     let mut resident = cluster.ro("resident", cluster.rw.address(), "tcp");
     resident.set(PG_LISTEN.0, PG_LISTEN.1).set("evict-above", "off").start().await;
     resident.attached().await;

@@ -34,7 +34,7 @@ use std::ops::Range;
 use headwater_tests::postgresql::PostgreSql;
 
 use crate::forwarding::forwarding_cluster;
-use crate::script::{in_format_2, unrecorded};
+use crate::script::unrecorded;
 use run::Run;
 
 const SEEDS: Range<u64> = 0..3;
@@ -56,10 +56,6 @@ const REQUIRED: &[(&str, usize)] = &[
     ("disconnect with writes", 1),
 ];
 
-fn has_entry_lsns(seed: u64) -> bool {
-    seed % 3 != 2
-}
-
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("DIFFERENTIAL_SEEDS") else { return SEEDS };
     let seeds = text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
@@ -71,7 +67,7 @@ async fn random_interleavings_match_postgresql() {
     let postgresql = PostgreSql::start().await;
     let mut counts = Counts::new();
     for seed in seeds() {
-        let cluster = if has_entry_lsns(seed) { unrecorded(1).await } else { in_format_2(1).await };
+        let cluster = unrecorded(1).await;
         let mut run = Run::start(seed, &cluster, false, &postgresql, &mut counts).await;
         for _ in 0..REQUESTS_PER_SEED {
             run.step().await;
@@ -96,7 +92,7 @@ async fn random_interleavings_match_postgresql() {
 #[tokio::test]
 async fn forwarded_writes_match_postgresql() {
     let (postgresql, mut counts) = (PostgreSql::start().await, Counts::new());
-    for seed in seeds().filter(|seed| has_entry_lsns(*seed)) {
+    for seed in seeds().filter(|seed| seed % 3 != 2) {
         let cluster = forwarding_cluster("local", 1).await;
         let mut run = Run::start(seed, &cluster, true, &postgresql, &mut counts).await;
         for _ in 0..REQUESTS_PER_SEED / 2 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_client::{Promotion, ShardName};
 use headwater_protocol::commit::Commit;
-use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, eventually};
 use headwater_tests::kit::NodeExt;
 use headwater_tests::kit::flags::PG_LISTEN;
@@ -174,8 +174,8 @@ async fn a_read_on_an_rw_without_its_quorum_lease_waits() {
     let (cluster, mut sessions) = start("flushed 1").await;
     play(&mut sessions, "0: INSERT INTO consensus VALUES ('a', 0, '')").await;
     cluster.ros.iter().for_each(|ro| ro.pause());
-    let has_expired = |rw: &NodeReport| rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired);
-    cluster.rw.until_report("its quorum lease expires", has_expired).await;
+    let has_expired = |rw: &NodeStatus| rw.health.quorum_lease_expired;
+    cluster.rw.until("its quorum lease expires", has_expired).await;
     let resume = async {
         tokio::time::sleep(STATEMENT_START).await;
         cluster.ros.iter().for_each(|ro| ro.resume());

@@ -3,14 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use headwater_tests::kit::NodeExt;
-use headwater_tests::kit::flags::FORMAT_2;
 use headwater_tests::postgresql::PostgreSql;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
 use crate::persist::connect;
 use crate::raw::Raw;
-use crate::script::{COLUMNS, in_format_2, play, sessions, summary, unrecorded};
+use crate::script::{COLUMNS, from_format_1, play, sessions, summary, unrecorded};
 
 const ALL: &str = "shard, sequence_number, lsn, commit_step, commit_time";
 
@@ -35,12 +34,10 @@ async fn every_node_reports_the_lsn_and_time_of_the_commit() {
 /// PostgreSQL gets the same values in ordinary columns.
 #[tokio::test]
 async fn queries_match_postgresql_with_older_entries_markers_and_uncommitted_rows() {
-    let (postgresql, mut cluster) = tokio::join!(PostgreSql::start(), in_format_2(0));
-    let older = format!("0: CREATE TABLE t {COLUMNS}; INSERT INTO t VALUES ('a', 0, ''), ('old', 0, '')");
-    play(&mut sessions::<1>(&cluster).await, &older).await;
-    cluster.rw.unset(FORMAT_2.0);
-    cluster.crash_rw().await;
-    cluster.client().await.upgrade_format().await.unwrap();
+    let catalog = ("@pg/tables", r#"{"schemas":[],"tables":[["public","t"]]}"#);
+    let older = [catalog, ("@pg/public.t/a", ""), ("@pg/public.t/old", "")]
+        .map(|(shard, data)| (shard.into(), data.into()));
+    let (postgresql, cluster) = tokio::join!(PostgreSql::start(), from_format_1(&[], older));
     let [ours] = sessions(&cluster).await;
     let mut both = [ours, Raw::connect(postgresql.address()).await.unwrap()];
     let script = "

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use headwater_tests::cluster::{Cluster, Node};
-use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::flags::PG_LISTEN;
 use headwater_tests::kit::{NodeExt, with_stacks};
 use tokio_postgres::error::SqlState;
 
@@ -79,13 +79,6 @@ async fn pages_merge_in_key_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_one_snapshot_while_its_shards_change() {
     list_beside_changes(roomy(1).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_listing_is_one_snapshot_in_format_2() {
-    let cluster = Cluster::start_of_equals(&[&FLAGS[..], &[FORMAT_2]].concat(), &["shm"]).await;
-    cluster.history().waive("SQL clients write the entries");
-    list_beside_changes(cluster).await;
 }
 
 /// Every transaction of the writer keeps the totals, so only a result that mixes two states has others.

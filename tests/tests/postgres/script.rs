@@ -1,8 +1,8 @@
 //! Interleaves the statements of several sessions, and checks each result.
 
 use headwater_tests::cluster::Cluster;
-use headwater_tests::kit::NodeExt;
-use headwater_tests::kit::flags::{FORMAT_2, PG_LISTEN};
+use headwater_tests::kit::flags::{Flag, PG_LISTEN};
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 
 use crate::cluster;
 use crate::raw::Raw;
@@ -18,11 +18,13 @@ pub(crate) async fn unrecorded(ros: usize) -> Cluster {
     cluster
 }
 
-/// Like [`unrecorded`], in log format 2.
-pub(crate) async fn in_format_2(ros: usize) -> Cluster {
-    let cluster = Cluster::start_of_equals(&[PG_LISTEN, FORMAT_2], &vec!["shm"; ros]).await;
-    cluster.history().waive("SQL clients write the entries");
-    cluster
+/// Like [`unrecorded`] without ROs, on a log that starts with these entries, which have no LSNs.
+pub(crate) async fn from_format_1(
+    flags: &[Flag<'_>],
+    entries: impl IntoIterator<Item = (String, String)>,
+) -> Cluster {
+    let entries = entries.into_iter().map(|(name, data)| (shard(&name), data.into()));
+    Cluster::start_from_old_log(&[&[PG_LISTEN], flags].concat(), &[], 1, entries).await
 }
 
 /// Sessions on the RW.

@@ -7,7 +7,7 @@ use pgwire::messages::extendedquery::{Bind, Execute, Flush, Parse, Sync};
 
 use crate::persist::connect;
 use crate::raw::Raw;
-use crate::script::{COLUMNS, in_format_2, play, sessions, summary, unrecorded};
+use crate::script::{COLUMNS, play, sessions, summary, unrecorded};
 
 #[tokio::test]
 async fn a_rollback_or_a_disconnect_writes_nothing() {
@@ -85,38 +85,6 @@ async fn read_committed_fails_only_if_its_writes_no_longer_fit() {
          0: COMMIT => 40001"
     );
     play(&mut sessions::<2>(&cluster).await, &script).await;
-}
-
-#[tokio::test]
-async fn repeatable_read_in_format_2_sees_one_snapshot_or_fails() {
-    let cluster = in_format_2(1).await;
-    let [writer] = sessions(&cluster).await;
-    let reader = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
-    // An RO that has not applied a write yet can still serve the snapshot. This session's strong reads wait for it.
-    let barrier = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
-    let script = "
-        0: INSERT INTO consensus VALUES ('a', 0, 'x'), ('b', 0, 'x')
-        1: BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM consensus WHERE shard = 'a' => 1
-        0: INSERT INTO consensus VALUES ('a', 1, 'x'), ('b', 1, 'x')
-        2: SELECT count(*) FROM consensus => 4
-        1: SELECT count(*) FROM consensus WHERE shard = 'a' => 1
-        1: SELECT count(*) FROM consensus WHERE shard = 'b' => 40001
-        1: SELECT 1 => 25P02
-        1: COMMIT => ROLLBACK
-
-        1: BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM consensus => 4
-        0: INSERT INTO consensus VALUES ('a', 2, 'x'), ('phantom', 0, 'x')
-        2: SELECT count(*) FROM consensus => 6
-        1: SELECT count(*) FROM consensus => 4
-        1: COMMIT => COMMIT
-
-        1: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM consensus => 6
-        0: DELETE FROM consensus WHERE shard = 'a' AND sequence_number < 1
-        2: SELECT count(*) FROM consensus => 5
-        1: SELECT data FROM consensus WHERE shard = 'a' => 40001
-        1: ROLLBACK
-        1: BEGIN; INSERT INTO consensus VALUES ('c', 0, '') => 25006";
-    play(&mut [writer, reader, barrier], script).await;
 }
 
 #[tokio::test]

@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn i3_a_checkpoint_has_the_horizon_and_the_receipts_up_to_its_start() {
         let (log, lsn) = (ShardLog::new(), |n: u64| Lsn::new(8 * n));
-        log.record(lsn(1), None).start_format(formats::RECEIPTS);
+        log.record(lsn(1), None).start_format(formats::EPOCH_IDS);
         log.receipts().fit(0);
         for n in 2..10_000 {
             let (kind, key) = (IdKind::ALL[n as usize % 2], u128::from(n).to_le_bytes());

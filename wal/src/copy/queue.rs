@@ -30,8 +30,6 @@ pub(super) struct Chunk {
     pub(super) ring_bytes: u64,
     pub(super) words: Vec<u64>,
     pub(super) last: LastRecord,
-    /// The newest log format among its records.
-    pub(super) format: u32,
 }
 
 impl Chunk {
@@ -87,7 +85,6 @@ impl Queue {
 
     /// Adds the next record. Returns whether the writer must be woken.
     pub(super) fn push(&mut self, received: &Received, header: &[u64], body: &[u64]) -> bool {
-        let format = received.record.format();
         let was_empty = self.is_empty();
         let had_full_batch = self.has_full_batch();
         let starts = match received.record {
@@ -104,14 +101,12 @@ impl Queue {
                 ring_bytes: starts.unwrap_or_default(),
                 words: std::mem::take(&mut self.spare),
                 last: received.last_record(),
-                format,
             });
         }
         if let Some(chunk) = self.chunks.back_mut() {
             chunk.words.extend_from_slice(header);
             chunk.words.extend_from_slice(body);
             chunk.last = received.last_record();
-            chunk.format = chunk.format.max(format);
         }
         self.bytes += bytes;
         was_empty || (!had_full_batch && self.has_full_batch())

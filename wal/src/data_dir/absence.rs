@@ -12,11 +12,6 @@ impl DataDir {
         self.read_json(ABSENCE)
     }
 
-    /// Whether it can store an absence. Before log format 4, a node would not notice that an older one was put back.
-    pub fn can_store_absence(&self) -> bool {
-        self.files.has_state()
-    }
-
     /// Replaces the absence durably. After an error, a restart finds the old or the new one.
     pub fn set_absence(&self, absence: Option<&Absence>) -> Result<(), FileError> {
         self.write_json(ABSENCE, &absence)

@@ -47,9 +47,6 @@ impl DataDir {
         let staged = path.with_extension(ADOPTING);
         if !staged.exists() {
             self.staging().flush()?;
-            // Raise the format first, so that an older release refuses to open the directory. Otherwise it would treat
-            // the checkpoint as corrupt.
-            self.raise_format(checkpoint::format(file)?)?;
             fs::rename(file, &staged).map_err(FileError::of("rename a file to", &staged))?;
         }
         self.complete_adoption(store)?;

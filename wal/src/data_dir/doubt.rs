@@ -64,7 +64,7 @@ impl DataDir {
         } else if let Some(doubt) = log.doubt(report, self.origin()?)? {
             self.raise_doubt(log.history.epoch(), doubt)?;
         }
-        if self.is_copy() {
+        if self.is_copied() {
             self.raise_doubt(Epoch::MAX, Doubt::unlimited("the data directory is a copy"))?;
         }
         Ok(())
@@ -72,8 +72,8 @@ impl DataDir {
 
     /// Takes over the stored limit, or withdraws it.
     ///
-    /// An earlier release keeps that limit, although it may continue the log and lose more. It erases all sentinels before
-    /// it does so, and writes none. The limit therefore holds as long as every recovery finds a sentinel.
+    /// A release before db3af3b2 may have kept that limit, continued the log and lost more. It erased all sentinels before
+    /// it did so, and wrote none. The limit therefore holds as long as every recovery finds a sentinel.
     fn load_limit(&self, log: &LogFiles, report: &Report) -> Result<(), OpenError> {
         let doubt = self.doubt()?;
         let stored: Option<Limit> = self.read_json(DOUBT_LIMIT)?;
@@ -93,15 +93,10 @@ impl DataDir {
         Ok(())
     }
 
-    /// Before log format 4, an RW resumes from a copy without its members, as in the earlier releases.
-    fn is_copy(&self) -> bool {
-        self.files.has_state() && FlushMark::read(&self.path).is_copy
-    }
-
     /// Starts to doubt a log whose last known epoch is `log_epoch`. A node without other members has none to ask.
     pub(crate) fn raise_doubt(&self, log_epoch: Epoch, doubt: Doubt) -> Result<(), OpenError> {
         let members = self.members()?;
-        let is_copy = self.is_copy();
+        let is_copy = self.is_copied();
         // A node persists an epoch's member list before it acknowledges anything in that epoch. A copy's list is as old as
         // its log, so any epoch and any member can have followed.
         let epoch = if is_copy { Epoch::MAX } else { log_epoch.max(members.epoch) };

@@ -1,7 +1,6 @@
 //! What a node needs in order to discard the stored addresses after a move or a copy (F24).
 
-use headwater_protocol::formats::WithFormats;
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::MemberList;
 
 use super::DataDir;
 use super::small_files::MEMBERS;
@@ -15,7 +14,7 @@ impl DataDir {
     }
 
     /// Replaces the member list. On a full disk, the change is in memory until the next write, so that the node can start.
-    pub fn replace_members(&self, members: &WithFormats<Members>) -> Result<(), FileError> {
+    pub fn replace_members(&self, members: &MemberList) -> Result<(), FileError> {
         self.write_or_remember(MEMBERS, members)
     }
 }

@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use headwater_protocol::formats::WithFormats;
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::{MemberList, Members};
 use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -82,7 +81,7 @@ impl ReadOnlyDir {
 
     /// The commit mode of the latest RW that its node knew, or else the one that it was restored with.
     pub fn commit(&self) -> Result<Option<StoredMode>, OpenError> {
-        let list: WithFormats<Members> = self.read_json(MEMBERS)?;
+        let list: MemberList = self.read_json(MEMBERS)?;
         match self.read_json::<Option<CommitMode>>(COMMIT)? {
             Some(mode) => Ok(Some(StoredMode::new(mode, list.annotations.commit_pinned))),
             None => self.read_json(RESTORED_COMMIT),

@@ -1,23 +1,16 @@
 //! What a node stores beside its log: its id, promise, member list, commit mode and doubt.
 //!
-//! Up to log format 3 these are separate files (`separate.rs`), which earlier releases read. Format 4 moves them into one
-//! state (`state.rs`). The file `node` then only bars those releases, and shows the id. The migration's steps are:
-//!
-//! 1. Write version 0 of the state. The separate files still hold.
-//! 2. Write format 4 to `node`. No earlier release can change them from here on. After a crash, their copy undoes this
-//!    step, or else the migration is repeated.
-//! 3. Write version 1, which replaces them.
-//! 4. Delete them.
+//! They are the texts of one state (`state.rs`). The file `node` repeats the id, and bars releases that cannot read the log.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use headwater_protocol::formats::EPOCH_IDS;
 use parking_lot::Mutex;
+use uuid::Uuid;
 
-use super::separate::{self, SeparateFiles};
-use super::state::{COPIES, State, Texts};
+use super::migrate;
+use super::state::{State, Texts};
 use crate::durable::flush_all;
 use crate::error::{FileError, OpenError};
 use crate::node_file::{NODE, NodeFile};
@@ -32,9 +25,6 @@ pub(super) const DOUBT_LIMIT: &str = "doubt-limit";
 pub(super) const ABSENCE: &str = "absence";
 pub(super) const RESTORED_COMMIT: &str = "restored-commit";
 
-/// The first log format with one state.
-const STATE_FORMAT: u32 = EPOCH_IDS;
-
 /// The contents of the small files. Each is read once, so later damage cannot change what the node knows.
 #[derive(Debug)]
 pub(super) struct SmallFiles {
@@ -46,42 +36,23 @@ pub(super) struct SmallFiles {
 #[derive(Debug)]
 struct Inner {
     texts: Texts,
-    store: Store,
-}
-
-#[derive(Debug)]
-enum Store {
-    Separate(SeparateFiles),
-    State(State),
+    state: State,
 }
 
 impl SmallFiles {
-    /// Reads the files, repairs one from its copy, and completes an interrupted migration.
+    /// Reads the state and repairs its copies, or creates it.
     pub(super) fn open(dir: &Path) -> Result<SmallFiles, OpenError> {
-        let inner = match State::read(dir) {
+        let (state, texts) = match State::read(dir) {
             Some((mut state, texts)) if state.is_authoritative() => {
-                NodeFile::of(dir, &texts)?;
+                let id = node_id(dir, &texts)?;
                 state.recover()?;
-                write_node_file(dir, &texts)?;
-                separate::remove(dir)?;
-                Inner { texts, store: Store::State(state) }
+                write_node_file(dir, id)?;
+                (state, texts)
             }
-            announced => {
-                check_state_not_lost(dir, announced.is_some())?;
-                let (files, texts) = SeparateFiles::open(dir)?;
-                let mut inner = Inner { texts, store: Store::Separate(files) };
-                if NodeFile::of(dir, &inner.texts)?.is_some_and(|node| node.format >= STATE_FORMAT) {
-                    inner.migrate(dir, &inner.texts.clone())?;
-                }
-                inner
-            }
+            announced => migrate::create_state(dir, announced.is_some())?,
         };
-        Ok(SmallFiles { dir: dir.to_owned(), inner: Mutex::new(inner) })
-    }
-
-    /// Whether the directory has one state. It keeps that even if a quarantine resets the log's format.
-    pub(super) fn has_state(&self) -> bool {
-        matches!(self.inner.lock().store, Store::State(_))
+        migrate::remove_separate_files(dir)?;
+        Ok(SmallFiles { dir: dir.to_owned(), inner: Mutex::new(Inner { texts, state }) })
     }
 
     /// The file's contents; `None` if it does not exist.
@@ -89,28 +60,24 @@ impl SmallFiles {
         self.inner.lock().texts.get(name).cloned()
     }
 
-    /// The node's id and log format; `None` in a new directory.
-    pub(super) fn node(&self) -> Result<Option<NodeFile>, OpenError> {
-        NodeFile::of(&self.dir, &self.inner.lock().texts)
+    /// The node's id.
+    pub(super) fn node(&self) -> Uuid {
+        node_id(&self.dir, &self.inner.lock().texts).expect("`open` has checked the id")
+    }
+
+    /// Replaces the node's id, like [`SmallFiles::write`].
+    pub(super) fn set_node(&self, id: Uuid) -> Result<(), FileError> {
+        self.write(NODE, NodeFile::new(id).encode())?;
+        let _writing = self.inner.lock();
+        write_node_file(&self.dir, id).map(drop)
     }
 
     /// Replaces a file atomically and durably. After an error, a restart finds the old or the new contents.
     pub(super) fn write(&self, name: &str, text: String) -> Result<(), FileError> {
-        let (inner, dir) = (&mut *self.inner.lock(), &self.dir);
-        let needs_state =
-            name == NODE && NodeFile::parse(&text).is_some_and(|node| node.format >= STATE_FORMAT);
+        let mut inner = self.inner.lock();
         let mut texts = inner.texts.clone();
         texts.insert(name.into(), text);
-        match &mut inner.store {
-            Store::Separate(_) if needs_state => inner.migrate(dir, &texts)?,
-            Store::Separate(files) => files.write(name, &texts)?,
-            Store::State(state) => {
-                state.write(texts.clone())?;
-                if name == NODE {
-                    write_node_file(dir, &texts)?;
-                }
-            }
-        }
+        inner.state.write(texts.clone())?;
         inner.texts = texts;
         Ok(())
     }
@@ -126,46 +93,26 @@ impl SmallFiles {
         write_durably(&self.dir.join(name), bytes)
     }
 
-    /// Gives the directory `target` the node's id and log format, so that a log which is moved there can be opened.
+    /// Gives the directory `target` the node's id, so that a log which is moved there can be opened.
     pub(super) fn copy_node_to(&self, target: &Path) -> Result<(), FileError> {
-        let Some(node) = self.read(NODE) else { return Ok(()) };
-        if self.has_state() {
-            let texts = Texts::from([(NODE.into(), node.clone())]);
-            State::create(target, texts.clone())?.write(texts)?;
-        }
-        write_durably(&target.join(NODE), node.as_bytes())
-    }
-
-    /// Makes the copy of the separate files durable. Writes leave that to the background, so that a promise waits for
-    /// no further flush.
-    pub(super) fn flush_copy(&self) {
-        let mut inner = self.inner.lock();
-        let Inner { texts, store: Store::Separate(files) } = &mut *inner else { return };
-        let Some(file) = files.unflushed_copy(texts) else { return };
-        drop(inner);
-        if let Err(error) = file.and_then(|file| flush_all(&file))
-            && let Store::Separate(files) = &mut self.inner.lock().store
-        {
-            files.copy_failed(&error);
-        }
+        let id = self.node();
+        let texts = Texts::from([(NODE.into(), NodeFile::new(id).encode())]);
+        State::create(target, texts.clone())?.write(texts)?;
+        write_node_file(target, id).map(drop)
     }
 
     /// Rewrites the copies of the state and the file `node`, if they are corrupt. Returns how many were.
     pub(super) fn scrub(&self) -> Result<usize, FileError> {
-        let Inner { texts, store: Store::State(state) } = &mut *self.inner.lock() else { return Ok(0) };
-        Ok(state.scrub()? + usize::from(write_node_file(&self.dir, texts)?))
+        let mut inner = self.inner.lock();
+        let id = node_id(&self.dir, &inner.texts).expect("`open` has checked the id");
+        Ok(inner.state.scrub()? + usize::from(write_node_file(&self.dir, id)?))
     }
 }
 
-impl Inner {
-    /// Stores `texts` as one state. The [module](self) lists the steps.
-    fn migrate(&mut self, dir: &Path, texts: &Texts) -> Result<(), FileError> {
-        let mut state = State::create(dir, texts.clone())?;
-        write_node_file(dir, texts)?;
-        // A failed write may have reached the disk, so all later ones must go to the state too.
-        let written = state.write(texts.clone());
-        self.store = Store::State(state);
-        written.and_then(|()| separate::remove(dir))
+impl NodeFile {
+    /// Like [`NodeFile::read`], for the small files that were read from `dir`.
+    pub(super) fn of(dir: &Path, texts: &Texts) -> Result<Option<NodeFile>, OpenError> {
+        texts.get(NODE).map(|text| NodeFile::check(dir.join(NODE), text)).transpose()
     }
 }
 
@@ -173,32 +120,19 @@ impl Inner {
 pub(super) fn read_texts(dir: &Path) -> Result<Texts, OpenError> {
     match State::read(dir) {
         Some((state, texts)) if state.is_authoritative() => Ok(texts),
-        announced => {
-            check_state_not_lost(dir, announced.is_some())?;
-            Ok(separate::read(dir, |_, expected| Ok(expected))?)
-        }
+        announced => migrate::read_separate_files(dir, announced.is_some()),
     }
 }
 
-/// Fails if a directory without an authoritative state once had one.
-fn check_state_not_lost(dir: &Path, is_announced: bool) -> Result<(), OpenError> {
-    let has_separate_files = is_announced || separate::exist(dir);
-    let is_state_lost = || match NodeFile::read(dir) {
-        Ok(Some(node)) => node.format >= STATE_FORMAT,
-        Err(OpenError::Version { .. }) => false,
-        _ => COPIES.iter().any(|name| dir.join(name).exists()),
-    };
-    if !has_separate_files && is_state_lost() {
-        let what = "it is invalid or missing, and so is its copy state-b";
-        return Err(OpenError::SmallFile { file: dir.join(COPIES[0]), what });
-    }
-    Ok(())
+fn node_id(dir: &Path, texts: &Texts) -> Result<Uuid, OpenError> {
+    let missing = || OpenError::SmallFile { file: dir.join(NODE), what: "the node's state has no id" };
+    Ok(NodeFile::of(dir, texts)?.ok_or_else(missing)?.id)
 }
 
-/// Makes the file `node` agree with the state. Returns whether it differed.
-fn write_node_file(dir: &Path, texts: &Texts) -> Result<bool, FileError> {
-    let Some(node) = texts.get(NODE).and_then(|text| NodeFile::parse(text)) else { return Ok(false) };
-    let (path, text) = (dir.join(NODE), NodeFile { format: node.format.max(STATE_FORMAT), ..node }.encode());
+/// Makes the file `node` show `id` and the current format. Returns whether it differed.
+pub(super) fn write_node_file(dir: &Path, id: Uuid) -> Result<bool, FileError> {
+    let path = dir.join(NODE);
+    let text = NodeFile::new(id).encode();
     if fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
         return Ok(false);
     }

@@ -1,4 +1,4 @@
-//! The node's state from log format 4 on: the texts of its small files, with a checksum, stored twice.
+//! The node's state: the texts of its small files, with a checksum, stored twice.
 //!
 //! - The copies are written one after the other, and the first is durable before the second changes. A crash therefore
 //!   leaves a valid one.

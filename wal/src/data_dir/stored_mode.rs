@@ -1,8 +1,8 @@
 //! The only part of a node's state that a restore passes on to the new cluster: the commit mode (F21).
 
 use headwater_protocol::CommitMode;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::Pledge;
+use headwater_protocol::replication::MemberList;
 use serde::{Deserialize, Serialize};
 
 use super::DataDir;
@@ -26,7 +26,7 @@ impl StoredMode {
 
     /// The mode in `dir`, if it has one. This waits for a write of the node's state.
     pub fn of(dir: &DataDir) -> Result<Option<StoredMode>, OpenError> {
-        let pinned = dir.members_with_formats()?.annotations.commit_pinned;
+        let pinned = dir.member_list()?.annotations.commit_pinned;
         Ok(dir.commit()?.map(|mode| StoredMode { mode, pinned }))
     }
 }
@@ -35,22 +35,22 @@ impl DataDir {
     /// The mode that a restore has stored for the first epoch; `None` once there is a [`DataDir::commit`].
     ///
     /// The two are separate, because that mode means that the node may have acknowledged writes. Without a member list, it
-    /// would then not become the RW (F17). The pin stays out of the member list too: earlier releases would pin `local`.
+    /// would then not become the RW (F17).
     pub fn restored_mode(&self) -> Result<Option<StoredMode>, OpenError> {
         if self.commit()?.is_some() { Ok(None) } else { self.read_json(RESTORED_COMMIT) }
     }
 
     /// Leaves only `commit` in the state of it, which has no log. It can be repeated after a crash.
     pub fn reset_for_new_cluster(&self, commit: Option<StoredMode>) -> Result<(), OpenError> {
-        let list = self.members_with_formats()?;
+        let list = self.member_list()?;
         // F3: the id goes before the promise that was made under it.
-        if !list.value.nodes.is_empty() || self.pledge()? != Pledge::default() {
+        if !list.members.nodes.is_empty() || self.pledge()? != Pledge::default() {
             self.renew_node_id()?;
             self.clear_doubt()?;
             self.set_pledge(Pledge::default())?;
         }
-        if list != WithFormats::default() {
-            self.set_members_with_formats(&WithFormats::default())?;
+        if list != MemberList::default() {
+            self.set_member_list(&MemberList::default())?;
         }
         if self.commit()?.is_some() {
             self.write_json(COMMIT, &None::<CommitMode>)?;

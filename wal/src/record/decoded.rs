@@ -49,7 +49,7 @@ impl Record {
             Record::Commit(_) => formats::COMMITS,
             Record::Format => formats::ENTRY_META,
             Record::Format4 | Record::Erasure => formats::EPOCH_IDS,
-            Record::WithReceipt(_) => formats::RECEIPTS,
+            Record::WithReceipt(_) => formats::EPOCH_IDS,
         }
     }
 

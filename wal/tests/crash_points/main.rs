@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crashes::{Disk, check_every_crash};
-use headwater_protocol::formats::NEWEST;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::{Epoch, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
@@ -215,13 +214,12 @@ fn a_promotion_on_a_full_disk_uses_the_reserve() {
 }
 
 #[test]
-fn promises_the_format_and_the_id_are_replaced_atomically_on_a_full_disk() {
+fn promises_and_the_id_are_replaced_atomically_on_a_full_disk() {
     let pledge = |number| Pledge { epoch: Epoch::new(number), by: Uuid::nil() };
     let change = |dir: &Path| {
         let dir = DataDir::open(dir).unwrap();
         // More promises than there are spare files.
         (1..=4).for_each(|number| dir.set_pledge(pledge(number)).unwrap());
-        dir.raise_format(NEWEST).unwrap();
         dir.renew_node_id().unwrap();
     };
     check_every_crash(Disk::Full, three_copied_epochs, change, |path, before, has_returned| {
@@ -229,33 +227,32 @@ fn promises_the_format_and_the_id_are_replaced_atomically_on_a_full_disk() {
         assert_eq!(after.records, before.records);
         let dir = DataDir::open(path).unwrap();
         // A step that is durable implies the earlier ones.
-        let steps = [dir.pledge().unwrap() == pledge(4), dir.format() == NEWEST, after.node != before.node];
+        let steps = [dir.pledge().unwrap() == pledge(4), after.node != before.node];
         assert!(steps.iter().chain([&has_returned]).rev().is_sorted(), "{steps:?}");
     });
 }
 
 #[test]
-fn the_migration_to_one_state_keeps_the_promise_and_bars_earlier_releases_first() {
+fn the_migration_to_one_state_keeps_every_file_and_bars_earlier_releases_first() {
     let pledge = |number| Pledge { epoch: Epoch::new(number), by: Uuid::nil() };
+    let node = Uuid::from_u128(7);
     let prepare = |path: &Path| {
-        let dir = DataDir::open(path).unwrap();
-        dir.set_pledge(pledge(1)).unwrap();
-        dir.node()
+        fs::create_dir_all(path).unwrap();
+        fs::write(path.join("node"), format!("{node}\n")).unwrap();
+        fs::write(path.join("pledge"), format!(r#"{{"epoch":1,"by":"{}"}}"#, Uuid::nil())).unwrap();
+        fs::write(path.join("commit"), r#""flushed 1""#).unwrap();
     };
-    let change = |path: &Path| {
+    let change = |path: &Path| DataDir::open(path).unwrap().set_pledge(pledge(2)).unwrap();
+    check_every_crash(Disk::Roomy, prepare, change, |path, (), has_returned| {
+        let is_barred = || fs::read_to_string(path.join("node")).unwrap().ends_with("log format 4\n");
+        let has_files = || ["pledge", "commit"].map(|name| path.join(name).exists());
+        let was_barred = is_barred();
+        assert!(was_barred || has_files() == [true; 2], "an earlier release would miss a file");
         let dir = DataDir::open(path).unwrap();
-        dir.raise_format(NEWEST).unwrap();
-        dir.set_pledge(pledge(2)).unwrap();
-    };
-    check_every_crash(Disk::Roomy, prepare, change, |path, node, has_returned| {
-        let is_barred = || fs::read_to_string(path.join("node")).unwrap().contains("log format");
-        let (was_barred, dir) = (is_barred(), DataDir::open(path).unwrap());
-        let is_barred = is_barred();
-        assert!(was_barred || !is_barred);
+        assert_eq!((dir.node(), dir.commit().unwrap()), (node, "flushed 1".parse().ok()));
         let promised = dir.pledge().unwrap();
-        assert_eq!((dir.node(), dir.format() == NEWEST), (*node, is_barred));
-        assert!(if promised == pledge(2) { is_barred } else { promised == pledge(1) && !has_returned });
-        assert_eq!(path.join("pledge").exists(), !is_barred);
+        assert!(if promised == pledge(2) { was_barred } else { promised == pledge(1) && !has_returned });
+        assert!(is_barred() && has_files() == [false; 2]);
     });
 }
 

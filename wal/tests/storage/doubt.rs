@@ -40,7 +40,7 @@ impl Crashed {
         let member = |node| Member { node, name: "n".into(), address: "a".into(), counts: true };
         let nodes = vec![member(log.wal.dir().node()), member(Uuid::max())];
         let members = Members { epoch: Epoch::new(1), revision: 1, nodes };
-        log.wal.dir().set_members_with_formats(&members.into()).unwrap();
+        log.wal.dir().set_member_list(&members.into()).unwrap();
         let first = log.append_and_flush(&change(0, 0)).get();
         let second = log.append_and_flush(&change(0, 0)).get();
         // It is too large for padding, and passes the padding of the small writes.

@@ -140,7 +140,7 @@ impl Clients {
         };
         let before = cluster.ready_ro().await?;
         let figures = self.load(schedule).await?;
-        let after = cluster.node(1).report().await;
+        let after = cluster.node(1).status().await;
         let mut served = after.served.clone();
         served.retain(|level, count| {
             *count -= before.served.get(level).unwrap_or(&0);

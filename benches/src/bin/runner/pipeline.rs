@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use headwater_protocol::commit::Commit;
 use headwater_protocol::frame::{CLIENT, OPENING_BYTES, opening};
 use headwater_protocol::request::{Request, RequestFrame};
-use headwater_protocol::{Consistency, ShardName, v2};
+use headwater_protocol::{Consistency, ShardName};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
@@ -69,7 +69,7 @@ impl Protocol {
             }
             Protocol::Append(ref data) => {
                 let commit = Commit::new().append(&ShardName::new(name)?, data.clone());
-                v2::RequestFrame::new(id, 0, v2::Request::Commit { commit, mode: None }).encode(out);
+                RequestFrame::new(id, 0, Request::Commit { commit, mode: None }).encode(out);
             }
             Protocol::Http(ref http) => out.extend(http.request(name).bytes()),
             Protocol::RedisXadd(ref data) => {

@@ -1,4 +1,4 @@
-//! Files of raw results, with one JSON object per line. The suites of release f1d3f16 keep their released fields.
+//! Files of raw results, with one JSON object per line.
 
 use std::collections::HashSet;
 use std::path::Path;

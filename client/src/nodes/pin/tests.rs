@@ -21,7 +21,7 @@ fn of(cluster: u128, status: NodeStatus) -> NodeStatus {
 
 /// Each node is its address, its cluster and an address that it lists. The first `seeds` nodes are seeds.
 fn chosen(seeds: usize, nodes: &[(&str, u128, &str)]) -> Result<Option<u128>, ClientError> {
-    let reports: Vec<NodeReport> = nodes.iter().map(|node| of(node.1, ro_of(node.2)).into()).collect();
+    let reports: Vec<NodeStatus> = nodes.iter().map(|node| of(node.1, ro_of(node.2)).into()).collect();
     let responders = reports.iter().enumerate().map(|(at, report)| Responder {
         address: nodes[at].0,
         is_seed: at < seeds,
@@ -61,7 +61,7 @@ async fn a_client_that_has_not_surveyed_does_not_read_from_a_stray_node() {
         assert_eq!(client.head(&shard(), Consistency::Strong).await.unwrap().entry, Some(entry(1)));
     }
     assert_eq!(stray.seen(), []);
-    assert!(matches!(client.status().await[0].1, Err(ClientError::NotHeadwater { .. })));
+    assert!(matches!(client.status().await[0].1, Err(ClientError::OtherCluster { .. })));
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn a_node_without_a_cluster_id_is_checked_again_when_it_has_one() {
         *cluster.lock() = joins;
         let result = read().await;
         assert!(
-            matches!((joins, &result), (1, Ok(_)) | (9, Err(ClientError::NotHeadwater { .. }))),
+            matches!((joins, &result), (1, Ok(_)) | (9, Err(ClientError::OtherCluster { .. }))),
             "{result:?}"
         );
     }

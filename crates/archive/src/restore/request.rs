@@ -4,7 +4,6 @@ use std::path::Path;
 
 use headwater_protocol::CommitMode;
 use headwater_wal::{OpenError, StoredMode};
-use tracing::warn;
 
 use super::{Salvaged, Until};
 use crate::{Archive, ArchiveError};
@@ -41,7 +40,19 @@ impl<'a> RestoreRequest<'a> {
         RestoreRequest { dir, offload_to: None, until: Until::End, salvage: false, commit: None }
     }
 
-    /// Restores `archive`, as [`Archive::restore_into`] and [`Archive::salvage_into`] describe.
+    /// Restores `archive` for the RW of a new cluster, in the commit mode of that point if the archive records it.
+    ///
+    /// Every byte is verified, and from log format 3 on, older entries go to history files instead of memory.
+    /// `progress` receives the bytes fetched and their total. If a time is ambiguous, the likeliest point is restored,
+    /// and the reasons are returned too.
+    ///
+    /// A salvage accepts losses if no complete restore exists. A range without a valid history file becomes a missing file
+    /// of the new cluster, so reads of its entries fail (H7). Replay ends at corrupt or missing log, unless a later
+    /// checkpoint passes it.
+    ///
+    /// The original cluster may still run or return, with other records at the same LSNs (E2). A new cluster
+    /// id keeps their nodes and archives apart. With only a new epoch, like a PostgreSQL timeline, the
+    /// original's ROs would quarantine their newer state.
     pub async fn restore_archive(
         self,
         archive: &Archive,
@@ -73,12 +84,5 @@ impl<'a> RestoreRequest<'a> {
              failover can lose writes. Set `commit` on all nodes, or run `headwater commit-mode` on the new cluster"
         ));
         Ok(None)
-    }
-}
-
-impl RestoreOutcome {
-    pub(super) fn log_warnings(self) -> Salvaged {
-        self.warnings.iter().for_each(|warning| warn!(warning, "check the restored cluster"));
-        self.data
     }
 }

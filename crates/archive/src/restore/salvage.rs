@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
-use std::path::Path;
 
 use headwater_protocol::{Lsn, Seqno, ShardName};
 use tracing::warn;
@@ -13,7 +12,7 @@ use super::{Job, Restored, Until, replay_bytes};
 use crate::contents::Checkpoint;
 use crate::{Archive, ArchiveError, ArchivedLayer, coverage};
 
-/// The result of [`Archive::salvage_into`].
+/// What a restore has written, and what a salvage has lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Salvaged {
     /// What was restored. Its counts include the lost entries.
@@ -53,21 +52,6 @@ fn best(bases: &[Base<'_>], layers: &[ArchivedLayer]) -> Option<usize> {
 }
 
 impl Archive {
-    /// Like [`Archive::restore_into`], but accepts losses if no complete restore exists.
-    ///
-    /// A range without a valid history file becomes a missing file of the new cluster, so reads of its entries fail
-    /// (H7). Replay ends at corrupt or missing log, unless a later checkpoint passes it.
-    pub async fn salvage_into(
-        &self,
-        dir: &Path,
-        offload_to: Option<&Archive>,
-        until: Until,
-        progress: impl Fn(u64, u64) + Send + Sync,
-    ) -> Result<Salvaged, ArchiveError> {
-        let request = RestoreRequest { offload_to, until, salvage: true, ..RestoreRequest::new(dir) };
-        Ok(request.restore_archive(self, progress).await?.log_warnings())
-    }
-
     pub(super) async fn salvage(
         &self,
         request: RestoreRequest<'_>,

@@ -128,7 +128,6 @@ impl Staging {
             self.worker.compact()?;
         }
         let mut info = checkpoint::write_quiescent(&self.path, about, &self.state)?;
-        dir.raise_format(self.state.format())?;
         let opened = File::open(dir.path()).map_err(FileError::of("open", dir.path()))?;
         let history = dir.path().join(layers::DIRECTORY);
         let checkpoint = dir.path().join(info.path.file_name().unwrap_or_default());

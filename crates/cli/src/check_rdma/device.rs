@@ -1,8 +1,7 @@
 //! Chooses each host's RDMA port.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::{fmt, io};
 
 use headwater_rdma::verbs;
 use serde::{Deserialize, Serialize};
@@ -38,7 +37,7 @@ type Chosen = Result<Port, String>;
 struct Offered {
     #[serde(flatten)]
     port: Port,
-    /// Whether this host knows the link proof. Older releases do not.
+    /// Always true. Release db3af3b2 runs the link proof only then.
     #[serde(default)]
     proves: bool,
 }
@@ -53,17 +52,13 @@ impl Offered {
 pub(super) struct Agreement {
     pub(super) client: Chosen,
     pub(super) listener: Chosen,
-    /// Whether both can run the link proof.
-    pub(super) proves: bool,
 }
 
 impl Agreement {
     fn new(client: Result<Offered, String>, listener: Result<(Offered, u16), String>) -> Agreement {
         let listener = listener.map(|(offered, _)| offered);
-        let proves =
-            [&client, &listener].iter().all(|host| host.as_ref().is_ok_and(|offered| offered.proves));
         let [client, listener] = [client, listener].map(|host| host.map(|offered| offered.port));
-        Agreement { client, listener, proves }
+        Agreement { client, listener }
     }
 }
 

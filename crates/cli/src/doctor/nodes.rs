@@ -63,7 +63,7 @@ pub(super) async fn checks(
     }
     if !reached.is_empty() {
         let client = Client::of(Options { nodes: reached, identity, deadline, ..Options::default() });
-        let problems = cluster_problems(&client.reports().await);
+        let problems = cluster_problems(&client.status().await);
         checks.extend(
             problems.iter().filter(|problem| !unreachable.contains(&problem.address)).map(of_problem),
         );

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use headwater_attach::{AttachError, Peer, Trial};
 use headwater_harness::bench::machine::quantiles;
 use headwater_protocol::Epoch;
+use headwater_protocol::formats::Formats;
 use headwater_protocol::replication::{Hello, Transport};
 use headwater_protocol::status::NodeStatus;
 use headwater_rdma::verbs::{self, Device, Inventory, Port, Unavailable};
@@ -109,14 +110,16 @@ fn huge_pages() -> Check {
 
 /// What fetching a word of the RW's memory takes by each transport. Blocks.
 pub(crate) fn transports(address: &str, identity: Identity, status: &NodeStatus) -> Vec<Check> {
+    let node = Uuid::new_v4();
     let hello = Hello {
-        node: Uuid::new_v4(),
+        node,
         name: "doctor".into(),
         address: String::new(),
         cluster: status.cluster.clone(),
         cluster_id: status.cluster_id,
         keeps_log: false,
         pledged: Epoch::NONE,
+        formats: Formats::own(node),
     };
     let peer = Peer { rw: address.into(), hello, at_least: Epoch::NONE, rdma: "auto".into(), identity };
     let transports = [("shm", Transport::Shm), ("verbs", Transport::Verbs), ("tcp", Transport::Tcp)];
@@ -126,13 +129,9 @@ pub(crate) fn transports(address: &str, identity: Identity, status: &NodeStatus)
 fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
     let check = format!("link with {} by {name}", peer.rw);
     match fetch_times(peer, transport) {
-        Ok((times, is_fully_proven)) => {
+        Ok(times) => {
             let (p50, p99) = quantiles(times);
-            let limit = if is_fully_proven { "" } else { "; the RW is too old to test large transfers" };
-            Check::ok(
-                &check,
-                format!("a fetch takes p50 {}, p99 {}{limit}", units::time(p50), units::time(p99)),
-            )
+            Check::ok(&check, format!("a fetch takes p50 {}, p99 {}", units::time(p50), units::time(p99)))
         }
         Err(
             headwater_attach::Unavailable::Unsupported(_, why)
@@ -152,10 +151,7 @@ fn of_transport(peer: &Peer, name: &str, transport: Transport) -> Check {
 }
 
 /// The times of some fetches, and whether the link has passed the whole proof.
-fn fetch_times(
-    peer: &Peer,
-    transport: Transport,
-) -> Result<(Vec<Duration>, bool), headwater_attach::Unavailable> {
+fn fetch_times(peer: &Peer, transport: Transport) -> Result<Vec<Duration>, headwater_attach::Unavailable> {
     // Only verbs can fail for the ring buffer, which it locks.
     let trial = Trial { peer, tos: None, has_ring: transport == Transport::Verbs, is_cancelled: &|| false };
     let link = trial.prove(transport)?;
@@ -167,7 +163,7 @@ fn fetch_times(
         fetched.map_err(|source| AttachError::Link { address: peer.rw.clone(), source })?;
         times.push(started.elapsed());
     }
-    Ok((times, link.is_fully_proven()))
+    Ok(times)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Copies one shard at its own time, when no snapshot is available. Needs only protocol 1.
+//! Copies one shard at its own time, when no snapshot is available.
 
 use std::path::Path;
 
@@ -28,8 +28,6 @@ pub(super) async fn export(client: &Client, shard: ShardCopy) -> Exported {
 async fn vanished(client: &Client, shard: &ShardName, from: Seqno) -> Result<Option<Written>, Failure> {
     let state = match client.bounds(std::slice::from_ref(shard), Consistency::Strong).await {
         Ok(mut bounds) => bounds.shards.pop().flatten(),
-        // Such a cluster has no deleted shards.
-        Err(error) if error.is_upgrade_needed() => None,
         Err(error) => return Err(Failure::of("cannot read the shard")(error)),
     };
     match state {

@@ -81,7 +81,6 @@ impl BatchLimit {
                 Ok(Outcome::Conflict { deleted: true, .. }) => return Ok(Written::Deleted),
                 Ok(Outcome::Conflict { head, .. }) => return Ok(Written::Mismatch(head)),
                 Ok(_) => return Ok(Written::Entries(commit.operations.len())),
-                Err(error) if error.is_upgrade_needed() => 0,
                 // If the size was not the cause, the single write reports it.
                 Err(ClientError::Refused(Error::InvalidArgument(_))) => commit.bytes() / 2,
                 Err(error) if error.is_memory_quota() => commit.bytes() / 2,

@@ -1,13 +1,13 @@
 //! The table of embedded replicas.
 
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::text::Name;
 
 use crate::output::Output;
 use crate::units;
 
 /// One row per embedded replica of `node`; `None` if it has none.
-pub(super) fn table(out: Output, node: &NodeReport) -> Option<String> {
+pub(super) fn table(out: Output, node: &NodeStatus) -> Option<String> {
     let embedded = node.embedded.as_ref().filter(|embedded| !embedded.replicas.is_empty())?;
     let mut replicas = Vec::from_iter(&embedded.replicas);
     replicas.sort_by_key(|replica| (&replica.name, &replica.peer));

@@ -1,13 +1,13 @@
 //! The table of history files.
 
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::text::Name;
 
 use crate::output::Output;
 use crate::units;
 
 /// One row per node or archive that has history files; `None` if none has.
-pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
+pub(super) fn table(out: Output, nodes: &[&NodeStatus]) -> Option<String> {
     let local = nodes.iter().filter_map(|node| {
         let history = node.history.as_ref().filter(|history| history.files > 0 || history.entries > 0)?;
         Some([

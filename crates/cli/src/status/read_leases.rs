@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use comfy_table::Cell;
-use headwater_protocol::status::{NodeReport, ReadLeaseGrants, ReadLeaseState};
+use headwater_protocol::status::{NodeStatus, ReadLeaseGrants, ReadLeaseState};
 use headwater_protocol::text::Name;
 
 use crate::output::{Output, Verdict};
 use crate::units;
 
 /// One row per node; none if the cluster does not use read leases.
-pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
+pub(super) fn table(out: Output, nodes: &[&NodeStatus]) -> Option<String> {
     if !nodes.iter().any(|node| uses_leases(node)) {
         return None;
     }
@@ -29,14 +29,14 @@ pub(super) fn table(out: Output, nodes: &[&NodeReport]) -> Option<String> {
     Some(table.to_string())
 }
 
-fn uses_leases(node: &NodeReport) -> bool {
+fn uses_leases(node: &NodeStatus) -> bool {
     let has_granted =
         |rw: &ReadLeaseGrants| !rw.holders.is_empty() || rw.suspensions > 0 || rw.expirations > 0;
     node.read_lease.as_ref().is_some_and(|lease| lease.state != ReadLeaseState::Off)
         || node.read_lease_grants.as_ref().is_some_and(has_granted)
 }
 
-fn describe_grants(rw: &NodeReport, grants: &ReadLeaseGrants) -> String {
+fn describe_grants(rw: &NodeStatus, grants: &ReadLeaseGrants) -> String {
     // Embedded replicas have their own table. They can be many, and can have an RO's name.
     let peers = || rw.embedded.iter().flat_map(|embedded| &embedded.replicas).map(|replica| &replica.peer);
     let (embedded, ros): (Vec<_>, Vec<_>) =
@@ -62,7 +62,7 @@ fn describe_state(state: ReadLeaseState) -> (Verdict, &'static str) {
         ReadLeaseState::Unneeded => (Verdict::Ok, "the link uses shared memory"),
         ReadLeaseState::Waiting => (Verdict::Warn, "fetches until the RW grants a lease"),
         ReadLeaseState::Suspended => (Verdict::Warn, "delayed commits; fetches until it may rejoin"),
-        ReadLeaseState::Unsupported => (Verdict::Warn, "fetches until the RW is upgraded"),
+        ReadLeaseState::Unsupported => (Verdict::Warn, "fetches, because the RW grants it no lease"),
         _ => (Verdict::Warn, "upgrade this command to see the state"),
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn until_healthy(
         // A new client each time: no node may be listening yet, or the cluster may not have its id.
         match cluster.client(ReadFrom::Replicas).await {
             Ok(client) => {
-                let report = Report::of(client.reports().await);
+                let report = Report::of(client.status().await);
                 let is_healthy = report.any_known() && report.problems.is_empty();
                 if is_healthy || is_last {
                     let exit = if is_healthy { Exit::Done } else { Exit::Failed };

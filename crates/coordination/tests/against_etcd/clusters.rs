@@ -62,16 +62,11 @@ async fn a_copy_neither_takes_nor_follows_nor_ranks_by_the_originals_keys() {
 
 struct Evidence {
     listed: Option<bool>,
-    reports: Option<Uuid>,
 }
 
 impl Membership for Evidence {
     fn lists(&self, _: Uuid) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async { self.listed })
-    }
-
-    fn cluster_of<'a>(&'a self, _: &'a Holder) -> BoxFuture<'a, Option<Uuid>> {
-        Box::pin(async { self.reports })
     }
 }
 
@@ -80,19 +75,15 @@ async fn a_key_without_a_cluster_id_excludes_only_its_holders_cluster() {
     let etcd = Etcd::start().await;
     let released = coordinator(&[etcd.endpoint()], PATIENCE).await;
     let old = acquire(&released, "old", 1).await;
-    let node = async |listed, reports| {
-        node_of(&etcd, ORIGINAL).await.with_membership(Arc::new(Evidence { listed, reports }))
-    };
-    for (case, listed, reports, is_own) in [
-        ("a member", Some(true), None, true),
-        ("a member that joined later", Some(false), Some(ORIGINAL), true),
-        ("possibly such a member", Some(false), None, true),
-        ("a node of another cluster", Some(false), Some(COPY), false),
-        ("seen from a restored directory", None, None, false),
+    let node = async |listed| node_of(&etcd, ORIGINAL).await.with_membership(Arc::new(Evidence { listed }));
+    for (case, listed, is_own) in [
+        ("a member", Some(true), true),
+        ("possibly a member that joined later", Some(false), true),
+        ("seen from a restored directory", None, false),
     ] {
-        assert_eq!(followed(&node(listed, reports).await).await.is_some(), is_own, "{case}");
+        assert_eq!(followed(&node(listed).await).await.is_some(), is_own, "{case}");
     }
-    let upgraded = node(Some(true), None).await;
+    let upgraded = node(Some(true)).await;
     assert_eq!(held(&upgraded, "new", 2).await, candidate("old", 1));
     old.resign().await.unwrap();
     let _new = acquire(&upgraded, "new", 2).await;

@@ -28,7 +28,7 @@ impl Comeback {
         if let Some(lent) = self.lent {
             // An operator has moved the role since, or this node cannot have it.
             let is_void = own.role != NodeRole::Ro || !own.keeps_log || own.epoch.max(own.promised) > lent;
-            let is_intact = own.log.as_ref().is_some_and(|log| log.doubt.is_none());
+            let is_intact = own.log.doubt.is_none();
             let has_caught_up = own.epoch == lent && own.is_leased() && is_intact;
             self.lent = self.lent.filter(|_| !is_void && !has_caught_up);
             return to_itself(Mode::Switchover).filter(|_| has_caught_up && !is_void);

@@ -218,7 +218,7 @@ impl PromotionAttempt {
         let (skipped, others): (Vec<_>, Vec<_>) = promises.iter().cloned().partition(|promise| {
             self.unfit.contains(&promise.node.address) && promise.position() > target.position()
         });
-        let may_have_more = |node: &NodeView| node.log.is_none() || target.node.lacks_commits_of(node);
+        let may_have_more = |node: &NodeView| target.node.lacks_commits_of(node);
         if skipped.iter().any(|promise| may_have_more(&promise.node)) {
             return None;
         }
@@ -310,14 +310,14 @@ impl PromotionAttempt {
             return None;
         }
         // `None` is the least: a voter that reports no silence may just have confirmed the RW.
-        voters.map(|voter| voter.log.as_ref()?.silence_ms).min()?
+        voters.map(|voter| voter.log.silence_ms).min()?
     }
 
     /// F23. The RW may be the only node that has the latest list.
     fn annotations_of(&self, list: &Members, promises: &[Promise]) -> Annotations {
         let nodes = self.survey.nodes.iter().chain(promises.iter().map(|promise| &promise.node));
         let mut annotations = Annotations::default();
-        for log in nodes.filter(|node| is_same_list(&node.members, list)).flat_map(|node| &node.log) {
+        for log in nodes.filter(|node| is_same_list(&node.members, list)).map(|node| &node.log) {
             annotations.merge(&log.annotations);
         }
         annotations

@@ -60,11 +60,11 @@ fn has_confirmed_nothing_after<'a>(
 ) -> bool {
     // If a later epoch has committed, a node of every quorum has stored its member list, or is a copy and doubts all epochs.
     let latest_epoch = |node: &NodeView| {
-        let doubt = node.log.as_ref().and_then(|log| log.doubt).unwrap_or_default();
+        let doubt = node.log.doubt.unwrap_or_default();
         node.epoch.max(node.members.epoch).max(doubt)
     };
     let latest = trusted.clone().map(latest_epoch).max();
-    let mut absences = trusted.clone().filter_map(|node| node.log.as_ref()?.absence.as_ref());
+    let mut absences = trusted.clone().filter_map(|node| node.log.absence.as_ref());
     absences.any(|absence| {
         Some(absence.epoch) == latest
             && (absence.epoch, absence.lsn) <= end

@@ -101,11 +101,9 @@ impl Survey {
 
     /// Whether a node names `member` as the RW of `epoch`.
     pub(super) fn was_rw_of(&self, epoch: Epoch, member: &Member) -> bool {
-        self.nodes.iter().any(|node| {
-            match node.log.iter().flat_map(|log| &log.epochs).find(|end| end.epoch == epoch) {
-                Some(end) => end.rw == member.node,
-                None => node.epoch == epoch && node.upstream.as_ref() == Some(&member.address),
-            }
+        self.nodes.iter().any(|node| match node.log.epochs.iter().find(|end| end.epoch == epoch) {
+            Some(end) => end.rw == member.node,
+            None => node.epoch == epoch && node.upstream.as_ref() == Some(&member.address),
         })
     }
 

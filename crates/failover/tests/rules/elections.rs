@@ -11,7 +11,7 @@ use headwater_failover::{
 };
 use headwater_protocol::election::ElectionMethod::{self, Etcd, Voters};
 use headwater_protocol::election::ElectionPermit;
-use headwater_protocol::formats::WithFormats;
+use headwater_protocol::replication::MemberList;
 use headwater_protocol::{CommitMode, Epoch};
 
 use crate::fixtures::{
@@ -111,7 +111,7 @@ fn e3_only_the_silence_of_all_voters_counts_toward_the_lease_wait() {
 fn f25_local_gives_no_permit_and_waits_until_the_last_one_is_withdrawn() {
     assert_eq!(grant_permit(Some(Voters), FIRST, CommitMode::Local), None);
     let may_elect = |n, method, confirmed| {
-        let mut list = WithFormats::from(members(n));
+        let mut list = MemberList::from(members(n));
         list.annotations.election_permit = grant_permit(Some(method), FIRST, CommitMode::Flushed(1));
         voters_may_elect(&list, confirmed)
     };

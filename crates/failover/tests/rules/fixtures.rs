@@ -33,7 +33,7 @@ pub(crate) fn empty(node: usize) -> NodeView {
     let Member { node, name, address, .. } = member(node);
     let mut view = NodeView::default();
     (view.id, view.name, view.advertised, view.address) = (node, name, address.clone(), address);
-    (view.cluster, view.keeps_log, view.log) = ("test".into(), true, Some(FailoverStatus::default()));
+    (view.cluster, view.keeps_log) = ("test".into(), true);
     view
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn copy_of(node: &NodeView) -> NodeView {
 }
 
 pub(crate) fn log(node: &mut NodeView) -> &mut FailoverStatus {
-    node.log.as_mut().unwrap()
+    &mut node.log
 }
 
 /// Gives the node a log of the first epoch.
@@ -93,7 +93,7 @@ pub(crate) fn start_epoch(node: &mut NodeView, epoch: Epoch, rw: usize) {
 }
 
 pub(crate) fn last(node: &NodeView) -> LastRecord {
-    let end = node.log.as_ref().unwrap().epochs.last().unwrap();
+    let end = node.log.epochs.last().unwrap();
     LastRecord { epoch: end.epoch, lsn: end.lsn, ..LastRecord::default() }
 }
 

@@ -185,7 +185,7 @@ fn resumes_agree_with_the_proof() {
         let (epochs, end, list_epoch, promised, resumes): (_, _, _, _, bool) = from_str(case).unwrap();
         let (history, mut own) = (history(&epochs), empty(0));
         (own.epoch, own.members.epoch, own.promised) = (history.epoch(), list_epoch, promised);
-        own.log = Some(FailoverStatus::of_log(&history, Lsn::ZERO, lsn(end)));
+        own.log = FailoverStatus::of_log(&history, Lsn::ZERO, lsn(end));
         assert_eq!(may_resume(&own), resumes, "{case}");
         outcomes.insert(resumes);
     }

@@ -157,7 +157,7 @@ fn f17_copies_alone_are_no_quorum_of_a_list_that_is_too_short_to_commit() {
         nodes[..copies].iter_mut().for_each(|node| log(node).doubt = Some(Epoch::MAX));
         let mut blank = NodeView::default();
         (blank.id, blank.address, blank.keeps_log) = (id(9), "blank".into(), true);
-        blank.log = Some(Default::default());
+        blank.log = Default::default();
         start_epoch(&mut blank, Epoch::NONE, 0);
         nodes.push(blank);
         match promote(Mode::Failover, None, &nodes) {

@@ -136,14 +136,14 @@ impl<T: Testbed> Run<'_, T> {
 
     async fn has_reached(&self, stage: Stage, target: usize) -> bool {
         let observed = if matches!(stage, Stage::StepDown) { self.rw } else { target };
-        let node = match health::report(&self.bed.nodes()[observed]).await {
+        let node = match health::status(&self.bed.nodes()[observed]).await {
             Ok(node) => node,
             // A node closes its connections when it changes roles.
             Err(error) => return !matches!(error, ClientError::Timeout { .. }),
         };
         match stage {
             Stage::StepDown | Stage::Promise => node.pledged > node.epoch,
-            Stage::Candidate => node.role == Role::Rw || node.failover.is_some_and(|state| state.candidate),
+            Stage::Candidate => node.role == Role::Rw || node.failover.candidate,
         }
     }
 }

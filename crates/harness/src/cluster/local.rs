@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use headwater_protocol::status::{Doors, NodeReport, ReadLeaseState};
+use headwater_protocol::status::{Doors, NodeStatus, ReadLeaseState};
 use tempfile::TempDir;
 
 use super::error::LaunchError;
@@ -125,13 +125,13 @@ impl Member {
         node.read_address()?;
         let started = Instant::now();
         loop {
-            let report = async { node.open(ATTACH_TIMEOUT).await?.report(ATTACH_TIMEOUT).await }.await;
+            let report = async { node.open(ATTACH_TIMEOUT).await?.status(ATTACH_TIMEOUT).await }.await;
             let report = report.map_err(|source| LaunchError::Status {
                 node: format!("node {} at {}", node.name(), node.address()),
                 source,
             })?;
             match why_not_ready(&report) {
-                None => return Ok(Member { node, listeners: report.status.doors }),
+                None => return Ok(Member { node, listeners: report.doors }),
                 Some(why) if started.elapsed() > ATTACH_TIMEOUT => return Err(failed(&node, why)),
                 Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
@@ -139,7 +139,7 @@ impl Member {
     }
 }
 
-pub(super) fn why_not_ready(report: &NodeReport) -> Option<String> {
+pub(super) fn why_not_ready(report: &NodeStatus) -> Option<String> {
     let upstream = report.upstream.as_ref()?;
     if !upstream.connected {
         return Some(format!("{} did not attach to its RW: {}", report.name, upstream.why));

@@ -15,7 +15,7 @@ use headwater_client::{ClientError, Options, ReadFrom};
 use headwater_protocol::frame::{CLIENT, opening};
 use headwater_protocol::order::{Order, Pledge};
 use headwater_protocol::request::{Request, RequestFrame};
-use headwater_protocol::status::{NodeReport, NodeStatus, ReadLeaseState};
+use headwater_protocol::status::{NodeStatus, ReadLeaseState};
 use headwater_protocol::{Epoch, Lsn};
 use headwater_security::Identity;
 use rustix::process::{Pid, Signal, kill_process};
@@ -452,31 +452,18 @@ impl Node {
         self.until("it reports its status", |_| true).await
     }
 
+    /// Waits until an RO's read lease is in `state`.
+    pub async fn until_read_lease(&self, state: ReadLeaseState) -> NodeStatus {
+        let what = format!("its read lease is {}", state.name());
+        self.until(&what, |report| report.read_lease.as_ref().is_some_and(|lease| lease.state == state)).await
+    }
+
     /// Waits until its status meets `condition`.
     pub async fn until(&self, what: &str, condition: impl Fn(&NodeStatus) -> bool) -> NodeStatus {
-        self.until_report(what, |report| condition(report)).await.status
-    }
-
-    /// Its complete status, including read leases.
-    pub async fn report(&self) -> NodeReport {
-        self.until_report("it reports its status", |_| true).await
-    }
-
-    /// Waits until an RO's read lease is in `state`.
-    pub async fn until_read_lease(&self, state: ReadLeaseState) -> NodeReport {
-        let what = format!("its read lease is {}", state.name());
-        self.until_report(&what, |report| {
-            report.read_lease.as_ref().is_some_and(|lease| lease.state == state)
-        })
-        .await
-    }
-
-    /// Waits until its complete status meets `condition`.
-    pub async fn until_report(&self, what: &str, condition: impl Fn(&NodeReport) -> bool) -> NodeReport {
         let what = format!("{}: {what}", self.name);
         // A connection ends with the role that its node had.
         let mut connection = self.connect().await;
-        eventually(&what, async || match connection.report(PATIENCE).await {
+        eventually(&what, async || match connection.status(PATIENCE).await {
             Ok(report) => condition(&report).then_some(report),
             Err(_) => {
                 connection = self.connect().await;

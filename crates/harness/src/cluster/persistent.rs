@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use rustix::process::Signal;
 
 use super::error::LaunchError;
@@ -35,7 +35,7 @@ struct Supervised {
 /// A change in a [`PersistentCluster`].
 pub enum ClusterEvent {
     /// For the first time, there is an RW and every RO is attached. It has the nodes' reports, in their order.
-    Ready(Vec<NodeReport>),
+    Ready(Vec<NodeStatus>),
     /// The node has become the RW.
     NewRw {
         /// Its name.
@@ -119,7 +119,7 @@ impl PersistentCluster {
         let (rw, _) = rws.max_by_key(|(_, report)| report.epoch)?;
         if !self.has_been_ready {
             let reports = Option::<Vec<_>>::from_iter(reports)?;
-            let is_ready = |report: &NodeReport| {
+            let is_ready = |report: &NodeStatus| {
                 why_not_ready(report).is_none() && report.members.nodes.len() == reports.len()
             };
             self.has_been_ready = reports.iter().all(is_ready);
@@ -132,14 +132,14 @@ impl PersistentCluster {
 }
 
 impl Supervised {
-    async fn report(&self) -> Option<NodeReport> {
+    async fn report(&self) -> Option<NodeStatus> {
         // Until the node has written this file, another program may have its port.
         if self.restart_at.is_some() || !self.node.ready_file().exists() {
             return None;
         }
         let connection =
             headwater_client::Connection::open(self.node.address(), STATUS_TIMEOUT).await.ok()?;
-        connection.report(STATUS_TIMEOUT).await.ok()
+        connection.status(STATUS_TIMEOUT).await.ok()
     }
 }
 

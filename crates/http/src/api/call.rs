@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use headwater_node::{Admitted, Gate, Operation, Origin, Read, Reply};
+use headwater_protocol::request_id::RequestId;
 use headwater_protocol::{CommitMode, Consistency, EntryMeta, Error, PackedMeta, ShardName};
 
-use super::idempotency::IdempotencyKey;
 use super::state::{ApiState, Caller};
 
 /// A request that has arrived completely.
@@ -18,7 +18,7 @@ pub(super) struct Call {
     pub(super) caller: Caller,
     pub(super) gate: Gate,
     pub(super) headers: HeaderMap,
-    pub(super) key: Option<Arc<IdempotencyKey>>,
+    pub(super) key: Option<RequestId>,
     /// Set if and only if the route's path has a shard.
     pub(super) shard: Option<ShardName>,
     pub(super) consistency: Consistency,

@@ -39,7 +39,7 @@ struct Details {
     outcome_unknown: bool,
     /// Whether the same request is safe to send again, and may then succeed.
     retryable: bool,
-    /// `shard-deleted`, `memory-quota`, `upgrade-needed` or `request-id-reused`.
+    /// `shard-deleted`, `memory-quota` or `request-id-reused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// The shard's head, or its last head if it is deleted.
@@ -165,8 +165,8 @@ impl From<ClientError> for ApiError {
             _ if cause.is_shard_deleted() || cause.is_history_changed() => StatusCode::GONE,
             _ if cause.is_memory_quota() => StatusCode::INSUFFICIENT_STORAGE,
             _ if cause.is_request_id_reused() => StatusCode::UNPROCESSABLE_ENTITY,
-            _ if cause.is_upgrade_needed() => StatusCode::CONFLICT,
-            Refused(Error::InvalidArgument(_)) | ClientError::InvalidArgument(_) => StatusCode::BAD_REQUEST,
+            Refused(Error::InvalidArgument(_) | Error::OperationFailed { .. })
+            | ClientError::InvalidArgument(_) => StatusCode::BAD_REQUEST,
             Refused(Error::Denied(_)) => StatusCode::FORBIDDEN,
             Refused(Error::UnknownShard) => StatusCode::NOT_FOUND,
             Refused(Error::CutAboveHead { .. } | Error::NotEmpty { .. }) => StatusCode::CONFLICT,
@@ -190,7 +190,7 @@ impl From<ClientError> for ApiError {
 
 impl From<Error> for ApiError {
     fn from(error: Error) -> ApiError {
-        ClientError::Refused(error).into()
+        ClientError::from(error).into()
     }
 }
 
@@ -227,7 +227,7 @@ mod tests {
         for has_key in [false, true] {
             for (error, is_transient) in [
                 (ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", "the body stalled"), true),
-                (Error::memory_quota("the body does not fit").into(), true),
+                (Error::MemoryQuota("the body does not fit".into()).into(), true),
                 (Error::DiskFull.into(), true),
                 (Error::Stopping.into(), true),
                 (ApiError::mismatch(None, None, false, Lsn::ZERO), false),

@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::call::Call;
 use super::error::{ApiError, Result};
 use super::events::LAST_EVENT_ID;
-use super::idempotency::{IDEMPOTENCY_KEY, IdempotencyKey};
+use super::idempotency::{IDEMPOTENCY_KEY, request_id};
 use super::input::Input;
 use super::output::{Encoder, Output};
 use super::query::{self, Kind};
@@ -86,10 +86,10 @@ impl Route {
                         login.user = Box::pin(login.renew()).await?;
                     }
                     let _writing = (kind == Kind::Write).then(|| caller.peer.writing.subscribe());
-                    let key = if kind == Kind::Write { IdempotencyKey::of(&headers)? } else { None };
+                    let key = if kind == Kind::Write { request_id(&headers)? } else { None };
                     let user = caller.login.as_ref().map(|login| login.user.clone());
                     let call = Call {
-                        key: key.clone(),
+                        key,
                         api: api.clone(),
                         gate: Gate::new(user, caller.account.clone()),
                         caller,
@@ -100,11 +100,10 @@ impl Route {
                         timeout: common.timeout_ms.map_or(api.timeout, |ms| Duration::from_millis(ms.into())),
                         arrival: Instant::now(),
                     };
-                    let response = match run(call, query, input).await {
+                    match run(call, query, input).await {
                         Ok(output) => output.respond(&encoder).await,
                         Err(error) => Err(error),
-                    };
-                    key.iter().fold(response, |response, key| key.annotate(response))
+                    }
                 })
             });
         let key = (

@@ -1,7 +1,7 @@
 //! Metrics of degraded states, memory and the archive.
 
 use headwater_protocol::rdma_fallback::RdmaFallback;
-use headwater_protocol::status::{NodeReport, ProblemKind};
+use headwater_protocol::status::{NodeStatus, ProblemKind};
 
 use super::Text;
 
@@ -13,7 +13,7 @@ impl Text {
         self.family(name, "gauge", help, samples);
     }
 
-    pub(super) fn health(&mut self, report: &NodeReport) {
+    pub(super) fn health(&mut self, report: &NodeStatus) {
         let problems = report.problems();
         let samples = ProblemKind::ALL.iter().filter(|kind| kind.is_local()).map(|kind| {
             let is_present = problems.iter().any(|problem| problem.kind == *kind);
@@ -21,11 +21,11 @@ impl Text {
         });
         self.family("headwater_problem", "gauge", "1 while the node has this problem, otherwise 0.", samples);
         self.gauge("headwater_disk_full", "1 while the WAL cannot grow.", report.disk_full);
-        let health = report.health.as_ref();
-        if let Some(bytes) = health.and_then(|health| health.memory_bytes) {
+        let health = &report.health;
+        if let Some(bytes) = health.memory_bytes {
             self.gauge("headwater_memory_bytes", "Resident memory of the process.", bytes as f64);
         }
-        if let Some(disk) = health.and_then(|health| health.disk) {
+        if let Some(disk) = health.disk {
             let help = "Free disk space beyond the headroom.";
             self.gauge("headwater_disk_available_bytes", help, disk.available_bytes as f64);
         }
@@ -38,21 +38,21 @@ impl Text {
             let help = "The budget for memory that is charged to clients.";
             self.gauge("headwater_memory_client_budget_bytes", help, memory.client_budget_bytes as f64);
         }
-        if let Some(ms) = health.and_then(|health| health.scrubbed_ms_ago) {
+        if let Some(ms) = health.scrubbed_ms_ago {
             self.gauge(
                 "headwater_scrub_age_seconds",
                 "Time since the last complete scrub pass.",
                 ms as f64 / 1e3,
             );
         }
-        if let Some(count) = health.and_then(|health| health.scrub_corruptions) {
+        if let Some(count) = health.scrub_corruptions {
             self.counter("headwater_scrub_corruptions_total", "Corruptions that scrubbing has found.", count);
         }
-        if let Some(ms) = health.and_then(|health| health.staleness_ms) {
+        if let Some(ms) = health.staleness_ms {
             let help = "Upper bound on the RO's staleness, including the time since the last heartbeat.";
             self.gauge("headwater_staleness_seconds", help, ms as f64 / 1e3);
         }
-        if let Some(health) = health.filter(|_| report.upstream.is_some()) {
+        if report.upstream.is_some() {
             let help = "1 for the cause while the RO could use RDMA but does not, otherwise 0.";
             self.by_rdma_fallback("headwater_rdma_fallback", help, &[health.rdma_fallback.as_deref()]);
         }

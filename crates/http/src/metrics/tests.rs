@@ -6,11 +6,11 @@ use serde_json::json;
 use super::*;
 
 pub(crate) fn status(role: Role) -> NodeStatus {
-    report(role).status
+    report(role)
 }
 
 /// Of a node that has everything that one of its role can have.
-fn report(role: Role) -> NodeReport {
+fn report(role: Role) -> NodeStatus {
     let timing = json!({ "counts": [2, 0, 1], "sum_s": 0.5 });
     let mut status = json!({
         "role": role, "name": "a \"node\"", "address": "a:1", "cluster": "c", "cluster_id": null, "version": "0.1.0",
@@ -133,7 +133,7 @@ fn ring_usage_excludes_the_gap_between_epochs_and_never_exceeds_the_ring() {
         (Role::Ro, json!({ "received": START + 80, "applied": 0 }), 65536),
     ] {
         let mut report = report(role);
-        report.status.positions = serde_json::from_value(positions).unwrap();
+        report.positions = serde_json::from_value(positions).unwrap();
         report.set_offsets(&history);
         let text = text(Some(&report));
         assert!(text.contains(&format!("\nheadwater_ring_used_bytes {used}\n")), "{used}: {text}");
@@ -232,7 +232,7 @@ fn retention_is_exported() {
 fn a_detected_rollback_is_exported() {
     let mut report = report(Role::Ro);
     assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 1\n"));
-    report.failover.as_mut().unwrap().rollback_detected = false;
+    report.failover.rollback_detected = false;
     assert!(text(Some(&report)).contains("\nheadwater_rollback_detected 0\n"));
 }
 
@@ -256,7 +256,7 @@ fn a_node_without_a_role_exports_only_that_state() {
 #[test]
 fn a_label_keeps_every_backslash() {
     let mut report = report(Role::Rw);
-    report.status.name = r#"a\\b\"c"#.into();
+    report.name = r#"a\\b\"c"#.into();
     let text = text(Some(&report));
     assert!(text.contains(r#"name="a\\\\b\\\"c""#), "{text}");
 }

@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::OnceLock;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command};
 use headwater_protocol::text::Message;
-use headwater_settings::Given;
+use headwater_settings::{Given, REMOVAL_ADVICE, is_removed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -52,12 +53,6 @@ pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }
 
-/// A setting, and the heading under which `--help` lists it.
-pub(crate) struct Flag<'a> {
-    pub(crate) setting: &'a Setting,
-    pub(crate) heading: Option<&'static str>,
-}
-
 /// Builds a configuration from `defaults`, the file named by `--config` or `HEADWATER_CONFIG`, `variables` and `args`.
 /// Also returns the source of each value, for later errors.
 ///
@@ -69,24 +64,15 @@ pub fn load_declared<C: Serialize + DeserializeOwned>(
     declarations: &[&Declaration],
     defaults: &C,
 ) -> Result<(C, Given), ConfigError> {
-    let flags = declarations.iter().map(|declaration| Flag {
-        setting: &declaration.setting,
-        heading: Some(declaration.section.heading()),
-    });
-    load_flags(command, args, variables, &Vec::from_iter(flags), defaults)
-}
-
-pub(crate) fn load_flags<C: Serialize + DeserializeOwned>(
-    command: Command,
-    args: impl IntoIterator<Item = OsString>,
-    variables: impl IntoIterator<Item = (OsString, OsString)>,
-    flags: &[Flag<'_>],
-    defaults: &C,
-) -> Result<(C, Given), ConfigError> {
     let shown = serde_json::to_value(defaults).map_err(|error| ConfigError(error.to_string()))?;
-    let command = with_flags(command, flags, &shown);
+    let command = with_flags(command, declarations, &shown);
     let args = Vec::from_iter(args);
     let matches = command.clone().try_get_matches_from(&args).unwrap_or_else(|error| {
+        if let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
+            && is_removed(flag)
+        {
+            clap::Error::raw(error.kind(), format!("unknown flag {flag}; {REMOVAL_ADVICE}\n")).exit();
+        }
         // clap's error quotes arguments verbatim, so parse escaped copies to get an error that is safe to print.
         let escaped = args.iter().map(|arg| Message(arg.to_string_lossy()).to_string());
         command.clone().try_get_matches_from(escaped).err().unwrap_or(error).exit()
@@ -104,7 +90,7 @@ pub(crate) fn load_flags<C: Serialize + DeserializeOwned>(
     file.add_variables(variables.clone(), |key| key != CONFIG, |_| false)?;
     file.add_flag(CONFIG, matches.get_one::<String>(CONFIG));
 
-    let keys = flags.iter().map(|flag| flag.setting.0);
+    let keys = declarations.iter().map(|declaration| declaration.setting.0);
     let mut given = Given::new(keys.clone());
     if let Some(path) = file.file(CONFIG)? {
         let unreadable = |error| file.invalid(CONFIG, format!("cannot read {}: {error}", path.display()));
@@ -128,13 +114,13 @@ fn read(path: &Path) -> io::Result<String> {
     headwater_settings::file::read_text(path)
 }
 
-pub(crate) fn with_flags(command: Command, flags: &[Flag<'_>], defaults: &Value) -> Command {
-    let flags = flags.iter().map(|&Flag { setting, heading }| {
+fn with_flags(command: Command, declarations: &[&Declaration], defaults: &Value) -> Command {
+    let flags = declarations.iter().map(|Declaration { setting, section, .. }| {
         let Setting(key, value_name, help) = *setting;
         let summary = setting.summary(defaults);
         let details = help.find("\n\n").map_or("", |start| &help[start..]);
         let flag = Arg::new(key).long(key.replace('_', "-")).value_name(value_name);
-        flag.help_heading(heading).long_help(format!("{summary}{details}")).help(summary)
+        flag.help_heading(section.heading()).long_help(format!("{summary}{details}")).help(summary)
     });
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE");
     command
@@ -152,8 +138,9 @@ mod tests {
 
     #[test]
     fn details_are_only_in_the_long_help_and_the_man_page() {
-        let flag = Flag { setting: &Setting("size", "N", "Summary\n\nDetails"), heading: None };
-        let mut command = with_flags(Command::new("node"), &[flag], &serde_json::json!({ "size": 7 }));
+        let flag =
+            Declaration::new(Setting("size", "N", "Summary\n\nDetails"), crate::config::Section::Node, 0);
+        let mut command = with_flags(Command::new("node"), &[&flag], &serde_json::json!({ "size": 7 }));
         let mut man = Vec::new();
         clap_mangen::Man::new(command.clone()).render(&mut man).unwrap();
         for (text, is_long) in [

@@ -162,7 +162,7 @@ impl Memory {
             return Ok(());
         };
         if total > limit {
-            return Err(Error::memory_quota(format_args!(
+            return Err(Error::MemoryQuota(format!(
                 "this connection needs {}, but the node has {} for requests; the request had no \
                  effect. Request less at a time, or give the node more memory",
                 ByteSize(total),

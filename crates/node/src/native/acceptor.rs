@@ -18,7 +18,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use headwater_protocol::frame::{
-    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening_for, read_opening,
+    CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening, read_opening,
 };
 use headwater_protocol::replication::{Refusal, ToRo, send};
 use headwater_protocol::text::Name;
@@ -55,8 +55,6 @@ pub(super) struct Acceptor<S> {
 struct Handshake {
     stream: Stream<TcpStream>,
     protocol: [u8; 8],
-    /// The newest version that both sides have.
-    version: u16,
     principal: Principal,
 }
 
@@ -107,7 +105,7 @@ impl<S: Service> Acceptor<S> {
             handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, peer, permit)) => handshake??,
             () = self.stop.stopped() => None,
         };
-        let Some(Handshake { mut stream, protocol, version, principal }) = handshake else { return Ok(None) };
+        let Some(Handshake { mut stream, protocol, principal }) = handshake else { return Ok(None) };
         if protocol != CLIENT {
             return self.attach(into_wire(stream)?, principal).map(|()| None);
         }
@@ -128,7 +126,7 @@ impl<S: Service> Acceptor<S> {
         };
         let is_admin = principal.role == Role::Admin;
         let gate = Gate::new(Some(principal.into()), account).until_revoked(&self.guard);
-        let mut session = Session::new(gate, self.service.clone(), self.limits.clone()).with_version(version);
+        let mut session = Session::new(gate, self.service.clone(), self.limits.clone());
         {
             let running = pin!(session.run(&mut stream, lane, &stop));
             if is_admin { running.await? } else { in_turns(running).await? }
@@ -198,24 +196,21 @@ impl<S: Service> Acceptor<S> {
             *permit = other;
         }
         // Send this node's preamble even if the versions do not match, so that the peer can report the mismatch.
-        let mut ours = opening_for(protocol, theirs);
+        let mut ours = opening(protocol);
         let (flags, admitted) = self.guard.flags(&stream, peer, &bytes);
         ours[FLAGS_AT] = flags;
         stream.write_all(&ours).await?;
         stream.flush().await?;
         let agreed = match VERSIONS.common(theirs) {
             None => Err(format!("protocol mismatch: the peer supports {theirs}, this node {VERSIONS}")),
-            Some(version) => admitted.map(|()| version).map_err(str::to_owned),
+            Some(_) => admitted.map_err(str::to_owned),
         };
-        let version = match agreed {
-            Ok(version) => version,
-            Err(why) => {
-                stream.shutdown().await?;
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-            }
-        };
+        if let Err(why) = agreed {
+            stream.shutdown().await?;
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
         let principal = self.guard.authenticate(&mut stream).await?;
-        Ok(Some(Handshake { stream, protocol, version, principal }))
+        Ok(Some(Handshake { stream, protocol, principal }))
     }
 }
 

@@ -1,13 +1,13 @@
-//! Converts between the native protocol's messages and [`Operation`]s. Only this module knows protocol versions.
+//! Converts between the native protocol's messages and [`Operation`]s.
 
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::feed::{self, FeedChange};
 use headwater_protocol::forwarding::Hop;
 use headwater_protocol::frame::{Frame, Outgoing};
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::request_id::WriteAttempt;
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Entry, Lsn, Malformed, PackedMeta, ShardInfo, v2};
+use headwater_protocol::{Consistency, Entry, Lsn, Malformed, PackedMeta, ShardInfo};
 
 use crate::reserved::policies::PolicyChange;
 use crate::{Operation, Read, Reply, ViewRequest, Write};
@@ -29,92 +29,78 @@ pub(crate) enum Message {
 /// Whether decoding the frame would delay other sessions. A list of small items costs far more than one large item.
 #[inline]
 pub(crate) fn is_costly(frame: &Frame) -> bool {
-    let has_lists = || v2::RequestFrame::has_lists(frame.kind, &frame.body);
+    let has_lists = || RequestFrame::has_lists(frame.kind, &frame.body);
     frame.body.len() > 64 << 10 && (has_lists() || frame.body.len() > 512 << 10)
 }
 
 /// Returns the frame's message and its timeout in milliseconds.
 #[inline]
 pub(crate) fn decode(Frame { kind, id, body }: Frame) -> Result<(Message, u32), Malformed> {
-    let frame = v2::RequestFrame::decode(kind, id, body)?;
+    let frame = RequestFrame::decode(kind, id, body)?;
     Ok((message(frame.request), frame.deadline_ms))
 }
 
-/// Notes what a client of this protocol version cannot handle.
 #[inline]
-pub(crate) fn adapt(operation: &mut Operation, version: u16) {
-    if let Operation::WatchPrefix { prefix, .. } = operation {
-        prefix.has_legacy_watcher = version < v2::IDS_VERSION;
-    }
-}
-
-#[inline]
-pub(crate) fn message(request: v2::Request) -> Message {
+pub(crate) fn message(request: Request) -> Message {
     Message::Operation(match request {
-        v2::Request::V1(request) => match request {
-            Request::Head { shard, consistency } => {
-                Operation::Read(Read::Head { shard, with_meta: false }, consistency)
-            }
-            Request::Scan { shard, from, limit, bytes_max, consistency } => {
-                Operation::Read(Read::Scan { shard, from, limit, bytes_max, with_meta: false }, consistency)
-            }
-            Request::Shards { prefix, after, limit, consistency } => {
-                Operation::Read(Read::Names { prefix: prefix.into(), after, limit }, consistency)
-            }
-            Request::CompareAndSet { shard, expected, data, commit } => {
-                Operation::Write(Write::CompareAndSet { shard, expected, data }, commit)
-            }
-            Request::Begin { shard, seqno, data, commit } => {
-                Operation::Write(Write::Begin { shard, seqno, data }, commit)
-            }
-            Request::Truncate { shard, cut, commit } => {
-                Operation::Write(Write::Truncate { shard, cut }, commit)
-            }
-            Request::Watch { shard, from } => Operation::Watch { shard, from, with_meta: false },
-            Request::Unwatch { watch } => return Message::Unwatch(watch),
-            Request::Status => Operation::Status,
-            Request::Order(json) => Operation::Command(json),
-        },
-        v2::Request::Commit { commit, mode } => Operation::Write(Write::Commit(commit), mode),
-        v2::Request::Heads { shards, with_data, consistency } => {
+        Request::Head { shard, consistency } => {
+            Operation::Read(Read::Head { shard, with_meta: false }, consistency)
+        }
+        Request::Scan { shard, from, limit, bytes_max, consistency } => {
+            Operation::Read(Read::Scan { shard, from, limit, bytes_max, with_meta: false }, consistency)
+        }
+        Request::Shards { prefix, after, limit, consistency } => {
+            Operation::Read(Read::Names { prefix: prefix.into(), after, limit }, consistency)
+        }
+        Request::CompareAndSet { shard, expected, data, commit } => {
+            Operation::Write(Write::CompareAndSet { shard, expected, data }, commit)
+        }
+        Request::Begin { shard, seqno, data, commit } => {
+            Operation::Write(Write::Begin { shard, seqno, data }, commit)
+        }
+        Request::Truncate { shard, cut, commit } => Operation::Write(Write::Truncate { shard, cut }, commit),
+        Request::Watch { shard, from } => Operation::Watch { shard, from, with_meta: false },
+        Request::Unwatch { watch } => return Message::Unwatch(watch),
+        Request::Status => Operation::Status,
+        Request::Order(json) => Operation::Command(json),
+        Request::Commit { commit, mode } => Operation::Write(Write::Commit(commit), mode),
+        Request::Heads { shards, with_data, consistency } => {
             Operation::Read(Read::Heads { shards, with_data }, consistency)
         }
-        v2::Request::Tail { shard, limit, bytes_max, consistency } => {
+        Request::Tail { shard, limit, bytes_max, consistency } => {
             Operation::Read(Read::Tail { shard, limit, bytes_max, with_meta: false }, consistency)
         }
-        v2::Request::List { prefix, after, limit, with_deleted, consistency } => {
+        Request::List { prefix, after, limit, with_deleted, consistency } => {
             Operation::Read(Read::List { prefix: prefix.into(), after, limit, with_deleted }, consistency)
         }
-        v2::Request::WatchPrefix { prefix } => {
-            Operation::WatchPrefix { prefix: prefix.into(), with_meta: false }
-        }
-        v2::Request::Feed { prefix, start, consistency } => {
+        Request::WatchPrefix { prefix } => Operation::WatchPrefix { prefix: prefix.into(), with_meta: false },
+        Request::Feed { prefix, start, consistency } => {
             Operation::Feed { prefix: prefix.into(), start, consistency }
         }
-        v2::Request::View { prefix, start, consistency } => {
+        Request::View { prefix, start, consistency } => {
             return Message::View(Box::new(ViewRequest { prefix, start, consistency, syncs: None }));
         }
-        v2::Request::Sync { consistency, floor } => return Message::Sync(consistency, floor),
-        v2::Request::SetRetention { policy, mode } => {
+        Request::Sync { consistency, floor } => return Message::Sync(consistency, floor),
+        Request::SetRetention { policy, mode } => {
             Operation::Write(Write::Retention(PolicyChange::set(*policy).into()), mode)
         }
-        v2::Request::RemoveRetention { prefix, mode } => {
+        Request::RemoveRetention { prefix, mode } => {
             Operation::Write(Write::Retention(PolicyChange::remove(prefix).into()), mode)
         }
-        v2::Request::Retention { consistency } => {
-            Operation::Read(Read::Retention { prefix: "".into() }, consistency)
+        Request::Retention { consistency } => {
+            Operation::Read(Read::Policies { prefix: "".into() }, consistency)
         }
-        v2::Request::WriteShard { write, mode } => Operation::Write(Write::Shard(write), mode),
-        v2::Request::LogEnd => Operation::LogEnd,
-        v2::Request::WithId(parts) => return message_with_id(*parts),
-        v2::Request::WithMeta(request) => return message_with_meta(*request),
-        v2::Request::Forwarded(parts) => return forwarded_message(*parts),
+        Request::WriteShard { write, mode } => Operation::Write(Write::Shard(write), mode),
+        Request::LogEnd => Operation::LogEnd,
+        Request::WithId(parts) => return message_with_id(*parts),
+        Request::WithMeta(request) => return message_with_meta(*request),
+        Request::Forwarded(parts) => return forwarded_message(*parts),
     })
 }
 
 /// Like [`message`], for a request that only the RW can execute.
 #[inline(never)]
-fn forwarded_message((hop, request): (Hop, v2::Request)) -> Message {
+fn forwarded_message((hop, request): (Hop, Request)) -> Message {
     match message(request) {
         Message::Operation(operation @ (Operation::Write(..) | Operation::LogEnd)) => {
             Message::Forwarded(Box::new((hop, operation)))
@@ -125,7 +111,7 @@ fn forwarded_message((hop, request): (Hop, v2::Request)) -> Message {
 
 /// Like [`message`], with a request id. Only a write can have one.
 #[inline(never)]
-fn message_with_id((attempt, request): (WriteAttempt, v2::Request)) -> Message {
+fn message_with_id((attempt, request): (WriteAttempt, Request)) -> Message {
     let Message::Operation(Operation::Write(write, mode)) = message(request) else {
         return Message::Unsupported;
     };
@@ -134,7 +120,7 @@ fn message_with_id((attempt, request): (WriteAttempt, v2::Request)) -> Message {
 
 /// Like [`message`], with entry metadata requested. A request that returns no entries or policies is unsupported.
 #[inline(never)]
-fn message_with_meta(request: v2::Request) -> Message {
+fn message_with_meta(request: Request) -> Message {
     let Message::Operation(mut operation) = message(request) else { return Message::Unsupported };
     match operation {
         Operation::Read(
@@ -145,9 +131,7 @@ fn message_with_meta(request: v2::Request) -> Message {
         )
         | Operation::Watch { ref mut with_meta, .. }
         | Operation::WatchPrefix { ref mut with_meta, .. } => *with_meta = true,
-        Operation::Read(Read::Retention { prefix }, consistency) => {
-            operation = Operation::Read(Read::Policies { prefix }, consistency);
-        }
+        Operation::Read(Read::Policies { .. }, _) => {}
         Operation::Read(Read::Heads { shards, with_data }, consistency) => {
             operation = Operation::Read(Read::HeadsWithMeta { shards, with_data }, consistency);
         }
@@ -163,8 +147,8 @@ pub(crate) fn encode(reply: Reply, id: u64, out: &mut Outgoing) {
 }
 
 #[inline]
-pub(crate) fn response(reply: Reply) -> v2::Response {
-    v2::Response::V1(match reply {
+pub(crate) fn response(reply: Reply) -> Response {
+    match reply {
         Reply::Head { entry, reflects } => Response::Head { entry, reflects },
         Reply::Scan { entries, more, reflects } => Response::Scan { entries, more, reflects },
         Reply::Names { names, more, reflects } => Response::Shards { names, more, reflects },
@@ -176,18 +160,18 @@ pub(crate) fn response(reply: Reply) -> v2::Response {
         Reply::Status(json) => Response::Status(json),
         Reply::Acknowledged(json) => Response::Obeyed(json),
         Reply::Error(error) => Response::Error(error),
-        Reply::WithMeta(reply, metas) => return v2::Response::WithMeta(Box::new(response(*reply)), metas),
+        Reply::WithMeta(reply, metas) => Response::WithMeta(Box::new(response(*reply)), metas),
         Reply::Recorded { repeated, reply } => {
-            return v2::Response::Recorded { repeated, response: Box::new(response(*reply)) };
+            Response::Recorded { repeated, response: Box::new(response(*reply)) }
         }
-        Reply::Heads { shards, reflects } => return v2::Response::Heads { shards, reflects },
-        Reply::List { shards, more, reflects } => return v2::Response::List { shards, more, reflects },
-        Reply::Feed { gap, batch } => return v2::Response::Feed { gap, batch },
-        Reply::Retention { policies, reflects } => return v2::Response::Retention { policies, reflects },
-        Reply::Mark { lsn, synced } => return v2::Response::Mark { lsn, synced },
-        Reply::Commit(outcome) => return v2::Response::Commit(outcome),
-        Reply::Changed { shards, more, lsn } => return v2::Response::Changed { shards, more, lsn },
-    })
+        Reply::Heads { shards, reflects } => Response::Heads { shards, reflects },
+        Reply::List { shards, more, reflects } => Response::List { shards, more, reflects },
+        Reply::Feed { gap, batch } => Response::Feed { gap, batch },
+        Reply::Retention { policies, reflects } => Response::Retention { policies, reflects },
+        Reply::Mark { lsn, synced } => Response::Mark { lsn, synced },
+        Reply::Commit(outcome) => Response::Commit(outcome),
+        Reply::Changed { shards, more, lsn } => Response::Changed { shards, more, lsn },
+    }
 }
 
 /// Data from this size on is queued without a copy.
@@ -279,9 +263,9 @@ mod tests {
 
     use super::*;
 
-    fn with_meta(request: impl Into<v2::Request>) -> Frame {
+    fn with_meta(request: impl Into<Request>) -> Frame {
         let mut bytes = BytesMut::new();
-        v2::RequestFrame::new(1, 0, v2::Request::WithMeta(Box::new(request.into()))).encode(&mut bytes);
+        RequestFrame::new(1, 0, Request::WithMeta(Box::new(request.into()))).encode(&mut bytes);
         frame::split(&mut bytes, usize::MAX).unwrap().unwrap()
     }
 
@@ -298,7 +282,7 @@ mod tests {
     fn messages_with_metadata_are_charged_and_count_as_large() {
         let (shard, lsn) = (ShardName::new("a-name-of-some-length").unwrap(), Lsn::new(8));
         let shards = vec![shard.clone(); 4000];
-        assert!(is_costly(&with_meta(v2::Request::Heads {
+        assert!(is_costly(&with_meta(Request::Heads {
             shards,
             with_data: true,
             consistency: Consistency::Strong

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{AbortHandle, FutureExt};
 use futures_util::stream::StreamExt;
-use headwater_protocol::frame::VERSIONS;
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_security::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -73,8 +72,6 @@ impl Limits {
 }
 
 pub(crate) struct Session<S> {
-    /// The newest protocol version that both sides have.
-    version: u16,
     lane: Lane,
     gate: Gate,
     service: Gated<S>,
@@ -104,7 +101,6 @@ impl<S: Service> Session<S> {
     pub(crate) fn new(gate: Gate, service: Arc<S>, limits: Arc<Limits>) -> Session<S> {
         let account = gate.account();
         Session {
-            version: VERSIONS.newest,
             lane: Lane::Data,
             service: Gated::new(service),
             limits,
@@ -122,10 +118,6 @@ impl<S: Service> Session<S> {
             is_shedding: false,
             stopping: false,
         }
-    }
-
-    pub(crate) fn with_version(self, version: u16) -> Session<S> {
-        Session { version, ..self }
     }
 
     /// Serves the client until it leaves or misbehaves, the node stops, or the session [pauses](Session::is_paused).

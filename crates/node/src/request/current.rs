@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::order::{Obeyed, Order};
-use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeReport, NodeStatus};
+use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeStatus};
 use headwater_protocol::{Error, Lsn, ShardName};
 use headwater_shard_log::{AsyncLog, LogView, ShardLog};
 use parking_lot::RwLock;
@@ -229,33 +228,14 @@ impl Current {
 
     /// The node's status; none while it has no role.
     pub async fn status(&self, timeout: Duration) -> Option<NodeStatus> {
-        Some(self.report(timeout).await?.status)
-    }
-
-    /// The node's complete status, including read leases; none while it has no role.
-    pub async fn report(&self, timeout: Duration) -> Option<NodeReport> {
         match self.call_internal(Operation::Status, timeout).await {
-            Reply::Status(json) => NodeReport::from_json(&json).ok(),
+            Reply::Status(json) => NodeStatus::from_json(&json).ok(),
             _ => None,
         }
     }
 
-    /// Executes a control command.
-    pub async fn order(&self, order: &Order, timeout: Duration) -> Result<(), Error> {
-        self.execute(order, timeout).await.map(drop)
-    }
-
     /// Executes a control command and returns its acknowledgement.
     pub async fn execute(&self, order: &Order, timeout: Duration) -> Result<Obeyed, Error> {
-        self.execute_extended(&order.clone().into(), timeout).await
-    }
-
-    /// The same for a command with the fields that the exhaustive [`Order`] lacks.
-    pub async fn execute_extended(
-        &self,
-        order: &WithFormats<Order>,
-        timeout: Duration,
-    ) -> Result<Obeyed, Error> {
         let order = serde_json::to_vec(order).map_err(|error| Error::InvalidArgument(error.to_string()))?;
         match self.call_internal(Operation::Command(order.into()), timeout).await {
             Reply::Error(error) => Err(error),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use headwater_protocol::feed::{Cursor, FeedChange, FeedGap, FeedStart};
+use headwater_protocol::formats::NEWEST;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::{Consistency, Error, Lsn};
 use headwater_shard_log::feed::{Effort, Sorted, WalSource, change_memory};
@@ -97,9 +98,11 @@ impl<S: FeedSource> Role<S> {
         let view = log.view(Whole).await;
         self.loads = self.log.loads();
         let applied = self.verify()?;
-        let ordered = self.log.features().meta_since.zip(view.feed_end());
+        let ordered =
+            self.log.features().meta_since.filter(|_| self.log.format() == NEWEST).zip(view.feed_end());
         self.verify()?;
-        let (first, end) = ordered.ok_or_else(|| Error::needs_format_3("the feed"))?;
+        let why = "it has not applied the record of the current log format yet";
+        let (first, end) = ordered.ok_or_else(|| Error::ReplicaBehind { applied, why: why.into() })?;
         Ok((start::locate(start, &self.lineage, first..=end, applied.max(end))?, end))
     }
 }
@@ -155,7 +158,9 @@ impl<S: FeedSource> Feed<S> {
             let reader;
             (reader, self.unsent) = window.map_err(|error| {
                 let applied = self.role.source.position().unwrap_or_default();
-                error.downcast().unwrap_or_else(|error| Error::history_unreadable(applied, error))
+                error
+                    .downcast()
+                    .unwrap_or_else(|error| Error::HistoryUnreadable { applied, why: error.to_string() })
             })?;
             self.role.verify()?;
             if let Some(Unsent { sorted, .. }) = self.unsent.as_mut().filter(|_| self.is_view) {

@@ -175,7 +175,6 @@ impl Admitted {
     }
 
     /// The user whom a node names when it forwards this write; `None` without authentication.
-    #[doc(hidden)]
     pub fn author(&self) -> Option<Author> {
         self.writer.as_ref().map(|user| Author { user: user.name.clone(), is_sql: self.is_sql })
     }

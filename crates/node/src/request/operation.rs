@@ -83,10 +83,6 @@ pub enum Read {
         limit: u32,
         with_deleted: bool,
     },
-    /// Like [`Read::Policies`], without the tombstone ages that earlier clients cannot decode.
-    Retention {
-        prefix: Prefix,
-    },
     /// The retention policies that overlap a prefix.
     Policies {
         prefix: Prefix,

@@ -8,13 +8,11 @@ use headwater_security::Principal;
 pub struct Prefix {
     /// At least one prefix. They are sorted and disjoint, so their names follow each other in order.
     parts: Vec<String>,
-    /// Whether a client from before tombstone expiry watches it. It is here because each role passes this value on.
-    pub(crate) has_legacy_watcher: bool,
 }
 
 impl<T: Into<String>> From<T> for Prefix {
     fn from(prefix: T) -> Prefix {
-        Prefix { parts: vec![prefix.into()], has_legacy_watcher: false }
+        Prefix { parts: vec![prefix.into()] }
     }
 }
 

@@ -1,7 +1,5 @@
 //! Streams the states of the shards with a prefix: first all of them, then those that change.
 
-mod legacy;
-
 use std::sync::Arc;
 
 use futures_util::future::select_all;
@@ -16,7 +14,6 @@ use crate::pace::unblock_detached;
 use crate::request::read::{SHORT_SHARDS, loading};
 use crate::request::view::{Wakeup, woken};
 use crate::{Prefix, Reply, next_slice};
-use legacy::SentTombstones;
 
 /// Prefix watches and feeds per node. Each part of a [`Prefix`] counts as one.
 const WATCHES_MAX: usize = 1024;
@@ -47,8 +44,6 @@ struct States {
     /// The checkpoints loaded by the last reply. Their notes are not in the order of their LSNs.
     loads: u64,
     wakeup: Wakeup,
-    /// Only for a client from before tombstone expiry.
-    tombstones: Option<SentTombstones>,
 }
 
 impl States {
@@ -122,14 +117,6 @@ impl States {
             fits
         };
         let shards: Vec<_> = names.iter().filter_map(|name| snapshot.info(name, &mut wants_data)).collect();
-        if let Some(tombstones) = &mut self.tombstones {
-            let expiries = self.prefix.parts().iter().map(|part| self.log.expired(part).lsn);
-            if let Err(error) =
-                tombstones.check(&shards, snapshot.lsn(), || expiries.max().unwrap_or_default())
-            {
-                return error.into();
-            }
-        }
         let metas = shards.iter().map(|shard| snapshot.head_meta(&shard.name));
         let metas = if self.with_meta { metas.collect() } else { Vec::new() };
         // Computed while `snapshot` pauses applying, so a reply without `more` never ends within a commit.
@@ -195,7 +182,6 @@ pub(super) fn open(
         Err(error) => return stream::iter([error.into()]).boxed(),
     };
     let states = States {
-        tombstones: prefix.has_legacy_watcher.then(|| SentTombstones::new(account)),
         changes,
         log,
         account: account.clone(),

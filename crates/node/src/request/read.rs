@@ -187,7 +187,7 @@ impl Read {
                 count_roughly(log.view(Whole).await, prefix, after, limit.min(SHARDS_NAMES_MAX))
             }
             // Decoding the maximum number of policies takes about as long as reading this many shards.
-            Read::Retention { .. } | Read::Policies { .. } => INLINE_SHARDS_MAX,
+            Read::Policies { .. } => INLINE_SHARDS_MAX,
             Read::Head { .. } => 1,
         };
         let found = if shards <= INLINE_SHARDS_MAX {
@@ -244,15 +244,11 @@ impl Read {
                 let query = RangeQuery::new(&shard, Range::new(Start::Head, limit, bytes_max, with_meta));
                 Reply::scanned(query.execute(&view, lsn, served).0.unwrap_or_else(|tail| tail.finish()))
             }
-            ref read @ (Read::Retention { ref prefix } | Read::Policies { ref prefix }) => {
+            Read::Policies { prefix } => {
                 Policies::load(&view).map_or_else(Reply::Error, |(policies, lsn)| {
                     let policies = policies.all().iter().filter(|policy| prefix.overlaps(&policy.prefix));
                     let reflects = Reflects { lsn: barrier.lsn.max(lsn), ..barrier };
-                    let mut policies = Vec::from_iter(policies.cloned());
-                    if matches!(read, Read::Retention { .. }) {
-                        policies.iter_mut().for_each(|policy| policy.tombstone_age_ms = None);
-                    }
-                    Reply::Retention { policies, reflects }
+                    Reply::Retention { policies: policies.cloned().collect(), reflects }
                 })
             }
             Read::Head { .. } | Read::Scan { .. } => unreachable!("these are lookups"),

@@ -116,21 +116,17 @@ impl SharedCatalog {
         if work > DECODED_BYTES_MAX { unblock(replace).await } else { replace() }
     }
 
-    /// Encodes a catalog that is about to be committed. Also returns whether it has format 2.
-    pub(crate) async fn propose(
-        &self,
-        stored: &Version,
-        catalog: Arc<Catalog>,
-    ) -> Result<(Bytes, bool), SqlError> {
+    /// Encodes a catalog that is about to be committed.
+    pub(crate) async fn propose(&self, stored: &Version, catalog: Arc<Catalog>) -> Result<Bytes, SqlError> {
         let objects_max = objects_max(self.memory.plan());
         if catalog.objects > objects_max.max(stored.catalog.objects) {
             return Err(format::unreadable(Unreadable::TooLarge(objects_max)));
         }
         let is_large = catalog.objects > ENCODED_OBJECTS_MAX;
         let encode = || {
-            let (json, is_format_2) = format::encode(&catalog);
+            let json = format::encode(&catalog);
             let _failed = self.proposed.lock().replace((json.clone(), catalog));
-            (json, is_format_2)
+            json
         };
         Ok(if is_large { unblock(encode).await } else { encode() })
     }

@@ -138,7 +138,7 @@ impl Executor<'_> {
         self.transaction.charge(&self.node.account)
     }
 
-    /// Defines a table. It is a standard one if possible, so that release 0.1.0 can use it. Otherwise it gets a
+    /// Defines a table. It is a standard one if possible. Otherwise it gets a
     /// new prefix, under which no tombstone of a dropped table prevents seqnos from starting again.
     async fn new_table(
         &mut self,

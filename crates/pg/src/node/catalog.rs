@@ -3,16 +3,16 @@
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use headwater_protocol::commit::{Commit, Condition, Operation, Outcome};
+use headwater_protocol::commit::{Commit, Condition, Operation};
 use headwater_protocol::{Consistency, Error, Lsn, Seqno};
 use tokio::sync::MutexGuard;
 use tracing::debug;
 
 use super::Node;
 use crate::catalog::{self, Catalog, SHARED, SharedCatalog, Version, format};
-use crate::error::{SqlError, sqlstate};
+use crate::error::SqlError;
 
-/// The old versions of a format 1 catalog that are kept, so that a later export continues an earlier one without a gap.
+/// The size of the old versions that are kept, so that a later export continues an earlier one without a gap.
 const HISTORY_BYTES: u64 = 256 << 10;
 
 pub(crate) struct CatalogCache {
@@ -115,43 +115,36 @@ impl Node {
         }
     }
 
-    /// Adds the operations that replace `stored` with `catalog`. Returns the seqno below which old versions are
-    /// to be removed afterwards, if any.
+    /// Adds the operations that replace `stored` with `catalog`, and remove old versions.
     pub(crate) async fn write_catalog(
         &self,
         stored: &Version,
         catalog: Arc<Catalog>,
         commit: &mut Commit,
-    ) -> Result<Option<Seqno>, SqlError> {
-        let (data, is_format_2) = self.shared.catalog.propose(stored, catalog).await?;
-        if data == stored.entry.as_ref().map_or(format::INITIAL.as_bytes(), |entry| &entry.data) {
-            return Ok(None);
+    ) -> Result<(), SqlError> {
+        let data = self.shared.catalog.propose(stored, catalog).await?;
+        if data
+            == stored
+                .entry
+                .as_ref()
+                .map_or_else(|| format::encode(&Catalog::default()), |entry| entry.data.clone())
+        {
+            return Ok(());
         }
+        let shard = &*catalog::SHARD;
         let kept = HISTORY_BYTES / (data.len() as u64 + 1);
-        let (shard, next) = (&*catalog::SHARD, stored.seqno().and_then(Seqno::next));
-        // Format 2 is written with a truncate that removes something. Such a commit needs log format 2, so the RW
-        // rejects it while any member could not read the catalog. Format 1 must not need it, and is truncated later.
-        if is_format_2 && next.is_none() {
-            commit.operations.push(Operation::Append { shard: shard.clone(), data: format::INITIAL.into() });
-        }
+        let cut = stored.seqno().and_then(Seqno::next).and_then(|next| next.get().checked_sub(kept));
         commit.operations.push(Operation::Append { shard: shard.clone(), data });
-        if let Some(cut) = next.or(Seqno::ZERO.next()).filter(|_| is_format_2) {
+        if let Some(cut) = cut.and_then(|cut| Seqno::new(cut).ok()) {
             commit.operations.push(Operation::Truncate { shard: shard.clone(), cut });
         }
-        let cut = next.filter(|_| !is_format_2).and_then(|next| next.get().checked_sub(kept));
-        Ok(cut.and_then(|cut| Seqno::new(cut).ok()))
+        Ok(())
     }
 
-    /// Follows every commit with DDL, and removes old versions. `written` is the result of [`Node::write_catalog`].
-    pub(crate) async fn finish_ddl(&mut self, written: Option<Seqno>, result: Result<&Outcome, &SqlError>) {
-        let cut = match result {
-            Ok(Outcome::Committed { .. }) => written,
-            // The versions that an earlier release kept may be what fills the quota.
-            Err(error) if error.code == sqlstate::OUT_OF_MEMORY => self.catalog.version,
-            _ => None,
-        };
+    /// Removes all old versions, because they may be what fills the memory quota.
+    pub(crate) async fn truncate_catalog(&mut self) {
         // A failure does not affect the statement, and the next DDL retries the truncate.
-        if let Some(cut) = cut
+        if let Some(cut) = self.catalog.version
             && let Err(error) = self.commit(Commit::new().truncate(&catalog::SHARD, cut)).await
         {
             debug!(error = error.message, "cannot truncate the SQL catalog");

@@ -78,7 +78,9 @@ impl Node {
                     commit.check(self.shared.entry_bytes_max)?;
                     match self.wait(forwarder.send(&write, target, Some(epoch), deadline), true).await? {
                         Ok((outcome, _)) => Reply::Commit(outcome),
-                        Err(ClientError::Refused(error)) => error.into(),
+                        Err(
+                            ClientError::Refused(error) | ClientError::ShardDeleted { refusal: error, .. },
+                        ) => error.into(),
                         Err(error) => return Err(failure(error)),
                     }
                 }
@@ -102,9 +104,8 @@ fn copy_within_charge(commit: &mut Commit) -> Commit {
 
 fn failure(error: ClientError) -> SqlError {
     match error {
-        ClientError::Refused(error) => error.into(),
+        ClientError::Refused(error) | ClientError::ShardDeleted { refusal: error, .. } => error.into(),
         _ if error.kind() == ErrorKind::Indeterminate => Error::Unknown(error.to_string()).into(),
-        _ if error.is_upgrade_needed() => SqlError::new(sqlstate::WRONG_STATE, error.to_string()),
         ClientError::InvalidArgument(why) => Error::InvalidArgument(why).into(),
         _ => SqlError::new(sqlstate::RETRY, format!("cannot forward the write to the primary (RW): {error}"))
             .hint("Nothing was written. Retry the transaction."),

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use headwater_node::memory::{Account, BufferCharge};
+use headwater_protocol::Error;
 use tokio::runtime::Handle;
 
 use crate::error::{SqlError, sqlstate};
@@ -41,7 +42,7 @@ impl Held {
             self.remove(self.bytes - bytes);
         } else if let Some(charge) = self.charge.as_mut().filter(|charge| charge.bytes() < bytes as u64) {
             charge.raise_to((bytes + (bytes / 8).min(STEP_BYTES)) as u64).map_err(|error| {
-                if bytes < LARGE_BYTES && !error.is_memory_quota() {
+                if bytes < LARGE_BYTES && !matches!(error, Error::MemoryQuota(_)) {
                     return error.into();
                 }
                 SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory for the rows or shards of this statement")

@@ -10,7 +10,7 @@ use headwater_protocol::{Consistency, Lsn};
 
 use super::{Transaction, too_large};
 use crate::catalog::Change;
-use crate::error::{Cause, SqlError};
+use crate::error::{Cause, SqlError, sqlstate};
 use crate::node::Node;
 use crate::table::MARKERS;
 
@@ -49,16 +49,17 @@ impl Transaction {
             let strict = commit.conditions.len();
             self.add_writes(&mut commit, warning.is_none()).await;
             commit.conditions.push(node.catalog.condition());
-            let written =
-                if has_ddl { node.write_catalog(&stored, catalog, &mut commit).await? } else { None };
+            if has_ddl {
+                node.write_catalog(&stored, catalog, &mut commit).await?;
+            }
             let can_omit_marker = is_first_write_with_marker(&commit);
             let bytes_max = node.shared.entry_bytes_max;
             let result = match commit.check(bytes_max) {
                 Ok(()) => node.commit(commit).await,
                 Err(_) => Err(too_large(bytes_max).cause(Cause::Unwritable)),
             };
-            if has_ddl {
-                node.finish_ddl(written, result.as_ref()).await;
+            if has_ddl && result.as_ref().is_err_and(|error| error.code == sqlstate::OUT_OF_MEMORY) {
+                node.truncate_catalog().await;
             }
             match result {
                 Ok(Outcome::Committed { .. }) => return Ok(warning),
@@ -72,7 +73,7 @@ impl Transaction {
                     return Err(SqlError::conflict(format_args!("{what} \"{}\"", Name(read.name()))));
                 }
                 Ok(outcome) => self.rebase(node, Consistency::AtLeast(outcome.lsn())).await?,
-                // Release 0.1.0 accepted this statement and stored no marker.
+                // The entry alone may still fit.
                 Err(error) if error.cause == Cause::Unwritable && can_omit_marker => {
                     warning = Some(SqlError::marker_not_stored(&error.message));
                 }

@@ -97,9 +97,9 @@ impl Cursor {
         let lsn = position.cursor.anchor();
         let own = LogId::at(log, lsn);
         if own.cluster != position.log.cluster {
-            Err(Error::history_lost("it belongs to another cluster, or precedes a restore"))
+            Err(Error::HistoryLost("it belongs to another cluster, or precedes a restore".into()))
         } else if own != position.log || !log.history.has(lsn) || lsn > end {
-            Err(Error::history_lost(format_args!("LSN {lsn} was lost in a failover or rollback")))
+            Err(Error::HistoryLost(format!("LSN {lsn} was lost in a failover or rollback")))
         } else {
             Ok(position.cursor.clone())
         }
@@ -141,7 +141,7 @@ impl LogId {
 pub struct FeedPosition {
     pub(super) log: LogId,
     pub(super) cursor: Cursor,
-    /// The [`prefix_mark`] of its feed; 0 if that is unknown. It is never on the wire, because older peers reject it.
+    /// The [`prefix_mark`] of its feed; 0 if that is unknown. It is never on the wire, which release db3af3b2 would reject.
     pub(super) prefix: u64,
 }
 
@@ -194,13 +194,11 @@ impl FeedPosition {
     }
 
     /// Records the prefix of its feed, for [`FeedStart::check_prefix`].
-    #[doc(hidden)]
     pub fn set_prefix(&mut self, prefix: &str) {
         self.prefix = prefix_mark(prefix.as_bytes());
     }
 
     /// Whether it records exactly this prefix.
-    #[doc(hidden)]
     pub fn has_prefix(&self, prefix: &str) -> bool {
         self.prefix == prefix_mark(prefix.as_bytes())
     }

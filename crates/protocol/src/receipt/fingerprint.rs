@@ -75,6 +75,12 @@ impl Fingerprint {
     fn bytes(self, bytes: &[u8]) -> Fingerprint {
         Fingerprint(xxh3_64_with_seed(bytes, self.0))
     }
+
+    /// I5: the fingerprint of a commit without the LSNs of its prefix conditions. `None` if it has no such condition.
+    pub fn of_unguarded(commit: &Commit) -> Option<Fingerprint> {
+        let is_guard = |condition: &Condition| matches!(condition, Condition::PrefixUnchanged { .. });
+        commit.conditions.iter().any(is_guard).then(|| Fingerprint::of_commit_since(commit, |_| Lsn::ZERO))
+    }
 }
 
 #[cfg(test)]

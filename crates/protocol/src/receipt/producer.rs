@@ -19,14 +19,6 @@ pub const RECEIPTS_KEPT: u64 = 100;
 /// A longer entry is not a receipt, and parsing it would hold the writer lock for long.
 const RECEIPT_BYTES_MAX: usize = 8 << 10;
 
-const SEQUENCE: &str = "sequence number";
-const NOT_RECEIPTS: &str = "holds other data than receipts; choose another producer";
-
-/// Whether `why` says that a sequence number or a producer's shard is wrong.
-pub fn is_misuse(why: &str) -> bool {
-    why.starts_with(SEQUENCE) || why.ends_with(NOT_RECEIPTS)
-}
-
 /// Whether `data` is a receipt, as a node writes one.
 pub fn is_receipt(data: &[u8]) -> bool {
     data.starts_with(br#"{"shard":"#) && Receipt::parse(data).is_some()
@@ -124,11 +116,20 @@ impl ProducerAppend {
     }
 
     fn parse(&self, entry: &Entry) -> Result<Receipt, String> {
-        Receipt::parse(&entry.data)
-            .ok_or_else(|| format!("shard {} {NOT_RECEIPTS}", Name(self.producer.as_str())))
+        Receipt::parse(&entry.data).ok_or_else(|| {
+            format!(
+                "shard {} holds other data than receipts; choose another producer",
+                Name(self.producer.as_str())
+            )
+        })
     }
 
     fn invalid(&self, why: Arguments) -> String {
-        format!("{SEQUENCE} {} of producer {} {why}", self.sequence, Name(self.producer.as_str()))
+        format!("sequence number {} of producer {} {why}", self.sequence, Name(self.producer.as_str()))
     }
+}
+
+/// The name of the shard that a producer has written to, if `data` is its receipt.
+pub fn shard_of_receipt(data: &[u8]) -> Option<String> {
+    Receipt::parse(data).map(|receipt| receipt.shard)
 }

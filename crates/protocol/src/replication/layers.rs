@@ -102,7 +102,7 @@ pub enum Response {
         /// The reason.
         message: String,
     },
-    /// Neither the sender nor its archive has that layer. An earlier release cannot decode this, and tries another source.
+    /// Neither the sender nor its archive has that layer.
     Lost {
         /// The end of the layer's range.
         to: Lsn,

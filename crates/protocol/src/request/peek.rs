@@ -1,6 +1,6 @@
 //! Inspects a head or scan request in its buffer, without allocating.
 
-use super::{consistency_of, kind};
+use super::codec::{HEAD, SCAN, WITH_META, consistency_of};
 use crate::Consistency;
 use crate::limits::SHARD_NAME_BYTES_MAX;
 
@@ -26,9 +26,9 @@ impl<'a> PeekedRead<'a> {
     pub fn of(bytes: &'a [u8]) -> Option<PeekedRead<'a>> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (&kind, rest) = rest.split_first()?;
-        let bytes_after_name = match kind & !kind::WITH_META {
-            kind::HEAD => 0,
-            kind::SCAN => 16,
+        let bytes_after_name = match kind & !WITH_META {
+            HEAD => 0,
+            SCAN => 16,
             _ => return None,
         };
         let (id, rest) = rest.split_first_chunk()?;
@@ -44,7 +44,7 @@ impl<'a> PeekedRead<'a> {
         }
         let (id, deadline_ms) = (u64::from_le_bytes(*id), u32::from_le_bytes(*deadline_ms));
         let consistency = consistency_of(code, u64::from_le_bytes(number)).ok()?;
-        Some(PeekedRead { frame, id, deadline_ms, consistency, name, is_head: kind == kind::HEAD })
+        Some(PeekedRead { frame, id, deadline_ms, consistency, name, is_head: kind == HEAD })
     }
 
     /// Such reads at the start of `bytes`.
@@ -66,15 +66,13 @@ mod tests {
 
     use super::*;
     use crate::request::{Request, RequestFrame};
-    use crate::{Seqno, ShardName, frame, v2};
+    use crate::{Seqno, ShardName, frame};
 
     fn assert_agrees_with_decoding(bytes: &[u8]) {
         let frame = frame::split(&mut bytes.into(), 4096).ok().flatten();
-        let is_plain =
-            frame.as_ref().is_some_and(|frame| v2::RequestFrame::plain_kind(frame.kind) == frame.kind);
-        let decoded = frame.map(|frame| {
-            RequestFrame::decode(v2::RequestFrame::plain_kind(frame.kind), frame.id, frame.body)
-        });
+        let is_plain = frame.as_ref().is_some_and(|frame| RequestFrame::plain_kind(frame.kind) == frame.kind);
+        let decoded = frame
+            .map(|frame| RequestFrame::decode(RequestFrame::plain_kind(frame.kind), frame.id, frame.body));
         let peeked =
             PeekedRead::of(bytes).map(|read| (read.id, read.deadline_ms, read.consistency, read.head()));
         match decoded {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::ProblemKind::{self, *};
 use super::{
-    ArchiveStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeReport, NodeStatus, Problem,
-    ReadLeaseState, Role, Tolerance, UpstreamStatus,
+    ArchiveStatus, HealthStatus, HistoryStatus, MemoryStatus, NodeStatus, Problem, ReadLeaseState, Role,
+    Tolerance, UpstreamStatus,
 };
 use crate::CommitMode;
 use crate::rdma_fallback::verbs_reason;
@@ -28,7 +28,7 @@ const RECENT_MS: u64 = 60_000;
 const RECENT_JUMP_MS: u64 = 15 * 60_000;
 
 /// The problems of a cluster, the most urgent first, given each node's address and its report or error.
-pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -> Vec<Problem> {
+pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeStatus, E>)]) -> Vec<Problem> {
     let reports = || nodes.iter().filter_map(|(_, report)| report.as_ref().ok());
     let rws = || reports().filter(|report| report.role == Role::Rw);
     let mut problems = Vec::new();
@@ -68,9 +68,9 @@ pub fn cluster_problems<E: Display>(nodes: &[(String, Result<NodeReport, E>)]) -
 }
 
 /// Without an RW: whether the responding nodes are too few to promote one.
-fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
+fn missing_quorum(reports: &[&NodeStatus]) -> Option<Problem> {
     let latest = reports.iter().max_by_key(|report| report.members.version())?;
-    let needed = latest.failover.as_ref()?.promotion_quorum?;
+    let needed = latest.failover.promotion_quorum?;
     let (present, absent): (Vec<_>, Vec<_>) =
         latest.members.nodes.iter().partition(|member| can_promise(member, reports));
     (present.len() < needed).then(|| {
@@ -85,16 +85,16 @@ fn missing_quorum(reports: &[&NodeReport]) -> Option<Problem> {
 }
 
 /// F17. Without an RW: what is at risk if a log is in doubt while members are absent, and what an operator can do.
-fn doubtful_quorum(reports: &[&NodeReport]) -> Option<Problem> {
+fn doubtful_quorum(reports: &[&NodeStatus]) -> Option<Problem> {
     let latest = reports.iter().max_by_key(|report| report.members.version())?;
-    let logs = || reports.iter().filter_map(|report| Some((report, report.failover.as_ref()?)));
+    let logs = || reports.iter().map(|report| (report, &report.failover));
     let (doubter, _) = logs().find(|(_, log)| log.doubt.is_some())?;
     let absent = latest.members.nodes.iter().filter(|member| !can_promise(member, reports));
     let absent = Vec::from_iter(absent.map(|member| format!("{} at {}", member.name, member.address)));
     let ends = logs().filter_map(|(_, log)| log.epochs.last());
     let (epoch, lsn) = ends.map(|end| (end.epoch, end.lsn)).max().unwrap_or_default();
     let trusted = logs().filter(|(report, log)| report.keeps_log && log.doubt.is_none()).count();
-    let needed = latest.failover.as_ref()?.promotion_quorum?;
+    let needed = latest.failover.promotion_quorum?;
     (!absent.is_empty() && trusted < needed).then(|| {
         let detail = format!(
             "any write that was acknowledged after LSN {lsn} of epoch {epoch} may now exist only on {}, because the log of \
@@ -107,10 +107,8 @@ fn doubtful_quorum(reports: &[&NodeReport]) -> Option<Problem> {
     })
 }
 
-fn can_promise(member: &Member, reports: &[&NodeReport]) -> bool {
-    let has_log = |report: &NodeReport| {
-        report.keeps_log || report.failover.as_ref().is_some_and(|log| log.is_non_voter)
-    };
+fn can_promise(member: &Member, reports: &[&NodeStatus]) -> bool {
+    let has_log = |report: &NodeStatus| report.keeps_log || report.failover.is_non_voter;
     reports.iter().any(|report| report.node == member.node && has_log(report))
 }
 
@@ -118,13 +116,13 @@ fn forget_commands<'a>(addresses: impl Iterator<Item = &'a String>) -> String {
     Vec::from_iter(addresses.map(|address| format!("`headwater forget {address}`"))).join(", ")
 }
 
-impl NodeReport {
+impl NodeStatus {
     /// Whether the node would archive as the RW. `None` if that is unknown, or if it can never be the RW.
     pub fn has_archive(&self) -> Option<bool> {
-        self.health.as_ref()?.has_archive.filter(|_| self.role == Role::Rw || self.keeps_log)
+        self.health.has_archive.filter(|_| self.role == Role::Rw || self.keeps_log)
     }
 
-    /// This node's problems, the most urgent first. Reports of earlier versions show fewer kinds.
+    /// This node's problems, the most urgent first.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         Findings { address: &self.address, problems: &mut problems }.node(self);
@@ -150,7 +148,7 @@ impl Findings<'_> {
         self.problems.push(Problem { kind, address: Some(self.address.into()), detail: detail.to_string() });
     }
 
-    fn node(&mut self, report: &NodeReport) {
+    fn node(&mut self, report: &NodeStatus) {
         self.disk(report);
         if let Some(memory) = &report.memory {
             self.memory(
@@ -169,7 +167,7 @@ impl Findings<'_> {
         {
             self.add(RetentionUnenforced, why);
         }
-        if let Some(why) = report.retention.as_ref().and_then(|retention| retention.why_clock_is_suspect()) {
+        if let Some(why) = report.retention.as_ref().and_then(|retention| retention.clock_doubt.clone()) {
             self.add(RetentionClock, why);
         }
         if report.role == Role::Rw {
@@ -180,7 +178,7 @@ impl Findings<'_> {
         if let Some(why) = elections::obstacle(report) {
             self.add(FailoverImpossible, why);
         }
-        match report.failover.as_ref().and_then(|failover| failover.doubt) {
+        match report.failover.doubt {
             Some(crate::Epoch::MAX) => {
                 self.add(LogInDoubt, "the data directory is a copy, and may be outdated")
             }
@@ -195,13 +193,11 @@ impl Findings<'_> {
         if let Some(archive) = &report.archive {
             self.archive(archive);
         }
-        if let Some(health) = &report.health {
-            self.process(health);
-        }
+        self.process(&report.health);
     }
 
-    fn disk(&mut self, report: &NodeReport) {
-        let wait_ms = report.health.as_ref().map_or(0, |health| health.disk_wait_ms);
+    fn disk(&mut self, report: &NodeStatus) {
+        let wait_ms = report.health.disk_wait_ms;
         match (report.disk_full, report.role) {
             (true, Role::Rw) => self.add(DiskFull, "appends are rejected once the preallocated log is full"),
             (true, Role::Ro) => self.add(DiskFull, "the RO cannot flush the log"),
@@ -210,16 +206,14 @@ impl Findings<'_> {
             }
             _ => {}
         }
-        let low_bytes = report.health.as_ref().and_then(|health| health.disk_low_bytes);
+        let low_bytes = report.health.disk_low_bytes;
         if let Some(bytes) = low_bytes.filter(|_| !report.disk_full) {
             self.add(DiskLow, format!("{} KiB free", bytes >> 10));
-        } else if let Some(disk) =
-            report.health.as_ref().and_then(|health| health.disk).filter(|disk| disk.low && !report.disk_full)
-        {
+        } else if let Some(disk) = report.health.disk.filter(|disk| disk.low && !report.disk_full) {
             let [available, headroom] = [disk.available_bytes, disk.headroom_bytes].map(|bytes| bytes >> 20);
             self.add(DiskLow, format!("{available} MiB free beyond the headroom of {headroom} MiB"));
         }
-        if let Some(ms) = report.health.as_ref().and_then(|health| health.disk_slow_ms) {
+        if let Some(ms) = report.health.disk_slow_ms {
             self.add(DiskSlow, format!("consecutive WAL flushes were slow; the latest took {ms} ms"));
         }
         if report.fsync_off {
@@ -261,12 +255,12 @@ impl Findings<'_> {
         }
     }
 
-    fn quorum(&mut self, rw: &NodeReport) {
+    fn quorum(&mut self, rw: &NodeStatus) {
         let needed = usize::from(rw.commit.map_or(0, CommitMode::replicas));
         let counted = rw.replicas.iter().filter(|ro| ro.uncounted.is_empty()).count();
         if counted < needed {
             self.add(TooFewReplicas, format!("{needed} required, {counted} attached and counted"));
-        } else if rw.health.as_ref().is_some_and(|health| health.quorum_lease_expired) {
+        } else if rw.health.quorum_lease_expired {
             self.add(TooFewReplicas, "the quorum lease has expired");
         }
         // The tolerance is also 0 with `local`, and for lack of etcd members. Neither is cured by removing a member.
@@ -303,19 +297,19 @@ impl Findings<'_> {
         }
     }
 
-    fn replication(&mut self, ro: &NodeReport, upstream: &UpstreamStatus) {
+    fn replication(&mut self, ro: &NodeStatus, upstream: &UpstreamStatus) {
         use ReadLeaseState::{Suspended, Unsupported, Waiting};
         let lease = ro.read_lease.as_ref().map(|lease| lease.state);
-        match (&ro.failover, upstream.lag_ms) {
-            (Some(failover), _) if failover.candidate => {}
-            (Some(failover), _) if failover.rollback_detected => {
+        match upstream.lag_ms {
+            _ if ro.failover.candidate => {}
+            _ if ro.failover.rollback_detected => {
                 self.add(RollbackDetected, "this RO has them and stays detached");
             }
             // `ReplicaTooSmall` names the cause.
             _ if ro.memory.as_ref().is_some_and(|memory| memory.exhausted) => {}
             _ if !upstream.connected => self.add(Detached, &upstream.why),
-            (_, None) => self.add(Lagging, "it has not caught up since it started"),
-            (_, Some(ms)) if ms > LAG_MAX_MS && !upstream.is_caught_up() => {
+            None => self.add(Lagging, "it has not caught up since it started"),
+            Some(ms) if ms > LAG_MAX_MS && !upstream.is_caught_up() => {
                 self.add(Lagging, format!("up to {} behind the RW", seconds(ms)));
             }
             _ => {
@@ -324,7 +318,7 @@ impl Findings<'_> {
                 }
             }
         }
-        if ro.health.as_ref().is_some_and(|health| health.rdma_fallback.is_some()) {
+        if ro.health.rdma_fallback.is_some() {
             self.add(RdmaUnused, verbs_reason(&upstream.why).unwrap_or(&upstream.why));
         }
     }

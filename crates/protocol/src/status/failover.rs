@@ -26,21 +26,17 @@ pub struct FailoverStatus {
     /// an earlier one. It is [`Epoch::MAX`] if the data directory is a copy, and `None` once it has caught up with an RW.
     pub doubt: Option<Epoch>,
     /// If the files show that: no record that it may lack in that epoch ends after this LSN.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubt_limit: Option<Lsn>,
     /// On an RO that has been an RW: the members that had stopped confirming its writes.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub absence: Option<Absence>,
     /// This RO has a log and `voter` off. It takes part in promotions for as long as it is a member.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_non_voter: bool,
-    /// On an RO: the time since it finished recovery and began to respond. `None` from older versions.
+    /// On an RO: the time since it finished recovery and began to respond.
     pub recovered_ms_ago: Option<u64>,
     /// On a detached RO: the time since it last heard from an RW, or started (E3).
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence_ms: Option<u64>,
     /// Where the log's latest epochs end, oldest first.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::DiskStatus;
 use crate::election::{ElectionMethod, EtcdMembers};
 
-/// The facts that [`NodeReport::problems`](super::NodeReport::problems) needs beyond the rest of the report.
+/// The facts that [`NodeStatus::problems`](super::NodeStatus::problems) needs beyond the rest of the report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthStatus {
@@ -27,7 +27,7 @@ pub struct HealthStatus {
     pub reserve_error: Option<String>,
     /// On the RW: too few ROs have confirmed it within one lease.
     pub quorum_lease_expired: bool,
-    /// Whether the setting `archive` is set; `None` from a version that does not report it.
+    /// Whether the setting `archive` is set.
     pub has_archive: Option<bool>,
     /// Why the node cannot write a checkpoint or delete old files.
     pub checkpoint_error: Option<String>,
@@ -51,9 +51,9 @@ pub struct HealthStatus {
     pub log_dropped_ms_ago: Option<u64>,
     /// On the RW: the latest jump of its wall clock.
     pub clock_jump: Option<ClockJump>,
-    /// The node's wall clock, in Unix ms; `None` from a version that does not report it.
+    /// The node's wall clock, in Unix ms.
     pub wall_ms: Option<u64>,
-    /// The longer of the last two WAL writes, or 0 if they are old; `None` from a version that does not report it.
+    /// The longer of the last two WAL writes, or 0 if they are old.
     pub disk_latency_ms: Option<u64>,
     /// On an RO: its latest election, until it has an RW.
     pub election: ElectionStatus,
@@ -62,14 +62,12 @@ pub struct HealthStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rdma_fallback: Option<String>,
     /// On a node that has `election_timeout`: what chooses the node that starts a promotion.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_method: Option<ElectionMethod>,
     /// On an RW that uses etcd: its members, once they are known.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_members: Option<EtcdMembers>,
-    /// Whether the node forwards native writes as an RO, and checks the users of forwarded writes as the RW.
+    /// Whether the node forwards native writes as an RO. Clients of release db3af3b2 check it.
     pub forwards_writes: bool,
     /// With authentication: a digest of its users' names, permissions and salts. No secret enters it.
     #[serde(skip_serializing_if = "Option::is_none")]

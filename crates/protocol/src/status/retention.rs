@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// A pass that runs for longer counts as stalled.
 const PASS_MAX_MS: u64 = 30 * 60_000;
-const HOUR_MS: u64 = 3_600_000;
-/// In version 0.1.1, a restart of an idle cluster causes a lag too, so a shorter one is not reported as a problem.
-const CLOCK_LAG_MAX_MS: u64 = 24 * HOUR_MS;
 
 /// The state of retention on the RW. The counts start at 0 in each epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -39,16 +36,5 @@ impl RetentionStatus {
         }
         let stalled = || format!("a pass has been running for {} minutes", self.running_ms / 60_000);
         self.error.clone().or_else(|| (self.running_ms > PASS_MAX_MS).then(stalled))
-    }
-
-    /// An RW of version 0.1.1 reports only a lag, and does not wait for a confirmation.
-    pub(super) fn why_clock_is_suspect(&self) -> Option<String> {
-        let hours = self.clock_lag_ms / HOUR_MS;
-        let lag = || {
-            format!(
-                "the clock jumped by {hours} hours, or the log was idle; this RW's version accepts that within an hour"
-            )
-        };
-        self.clock_doubt.clone().or_else(|| (self.clock_lag_ms > CLOCK_LAG_MAX_MS).then(lag))
     }
 }

@@ -4,7 +4,7 @@ use headwater_protocol::feed::{
     ChangeKind, Cursor, FeedChange, FeedGap, FeedPosition, FeedStart, SHARED_BYTES_MIN,
 };
 use headwater_protocol::replication::layers::Lineage;
-use headwater_protocol::v2::Response;
+use headwater_protocol::response::Response;
 use headwater_protocol::{EntryMeta, Lsn};
 use proptest::collection::vec;
 use proptest::option;

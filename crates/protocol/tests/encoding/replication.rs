@@ -21,6 +21,8 @@ fn attach() -> ToRw {
         },
         transport: Transport::Tcp,
         why: "no shared memory".into(),
+        last_write: None,
+        link: None,
     })
 }
 

@@ -4,9 +4,9 @@ use bytes::{Buf, BytesMut};
 use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
 use headwater_protocol::frame::Outgoing;
 use headwater_protocol::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, ENTRY_BYTES_MAX, HEADS_MAX};
-use headwater_protocol::response::Reflects;
+use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::retention::RetentionPolicy;
-use headwater_protocol::v2::{Request, RequestFrame, Response};
 use headwater_protocol::{
     Consistency, Entry, EntryMeta, Lsn, Malformed, PackedMeta, Seqno, Served, ShardInfo, ShardName, request,
     response,

@@ -5,9 +5,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use headwater_attach::{
-    Attached, Peer, PreferredTransport, StandbyLink, Unavailable, prove_preferred, transport_of,
-};
+use headwater_attach::{Attached, Peer, PreferredTransport, StandbyLink, Unavailable, prove_preferred};
 use headwater_protocol::replication::Transport;
 use headwater_rdma::Region;
 use tracing::debug;
@@ -94,7 +92,7 @@ fn try_each(peer: &Peer, better: &[PreferredTransport], is_cancelled: &dyn Fn() 
     for &preferred in better.iter().take_while(|_| !is_cancelled()) {
         match prove_preferred(peer, preferred, is_cancelled) {
             Ok(standby) => return Ok(standby),
-            Err(error) if transport_of(preferred) == Transport::Verbs => of_verbs = Some(error),
+            Err(error) if preferred.transport == Transport::Verbs => of_verbs = Some(error),
             Err(error) => debug!(%error, "shared memory is still unavailable"),
         }
     }

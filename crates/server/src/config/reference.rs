@@ -26,7 +26,7 @@ fn note(section: Section) -> &'static str {
         }
         Section::Security => "See [security](../operations/security.md).",
         Section::Storage => {
-            "See [log formats](compatibility.md#log-format-4), [retention](../guides/retention.md), \
+            "See [retention](../guides/retention.md), \
              [disks](../operations/cluster.md#disk), [backups](../operations/backup.md) and \
              [scrubbing](failures.md#scrubbing)."
         }

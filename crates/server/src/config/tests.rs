@@ -67,7 +67,6 @@ const CASES: &[(&str, &[&str], &[&str])] = &[
     ("retention_every election_timeout", &["1m => 1m", "off => off"], &["soon", "1ms", "25h"]),
     ("busy_poll", &["500us => 500us", "1s => 1s", "off => off"], &["on", "1001ms"]),
     ("scrub_every", &["1m => 1m", "off => off"], &["soon", "1ms", "31d"]),
-    ("log_format_max", &["1 => 1", "toml:2 => 2"], &["json", "0", "5"]),
     ("transport", &["TCP => tcp", " Shm => shm"], &["udp"]),
     ("commit_when_short", &["Refuse => refuse"], &["drop"]),
     (

@@ -120,7 +120,10 @@ impl Arbiter for KeyArbiter<'_> {
         self.announce(own, self.action == Action::Campaign);
         match (self.action, &self.holder) {
             (Action::Follow, Some(holder)) if !self.is_following => {
-                self.node.current.order(&Order::Follow { rw: holder.address.clone() }, LOCAL_TIMEOUT).await?;
+                self.node
+                    .current
+                    .execute(&Order::Follow { rw: holder.address.clone() }, LOCAL_TIMEOUT)
+                    .await?;
                 self.is_following = true;
             }
             // `Claim::Superseded` can be ignored here, because `may_start_epoch` checks again before the node serves.

@@ -4,15 +4,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use headwater_coordination::{Holder, Membership};
+use headwater_coordination::Membership;
 use headwater_wal::DataDir;
 use uuid::Uuid;
 
-use crate::peers::Peers;
-
 pub(super) struct KnownMembers {
     pub(super) dir: Option<Arc<DataDir>>,
-    pub(super) peers: Peers,
 }
 
 impl Membership for KnownMembers {
@@ -27,13 +24,5 @@ impl Membership for KnownMembers {
             Some((_, Err(_))) | None => Some(false),
         };
         async { tokio::task::spawn_blocking(lists).await.unwrap_or(Some(false)) }.boxed()
-    }
-
-    fn cluster_of<'a>(&'a self, holder: &'a Holder) -> BoxFuture<'a, Option<Uuid>> {
-        async {
-            let response = self.peers.views(std::slice::from_ref(&holder.address)).await.pop();
-            response.filter(|view| view.id == holder.node)?.cluster_id
-        }
-        .boxed()
     }
 }

@@ -92,7 +92,7 @@ impl<'a, A: Arbiter> Standby<'a, A> {
 
     /// Reads this node's status, and passes it to the arbiter. `None` between roles.
     async fn observe(&mut self) -> Option<NodeView> {
-        let report = self.node.current.report(LOCAL_TIMEOUT).await?;
+        let report = self.node.current.status(LOCAL_TIMEOUT).await?;
         let lease_ms = report.upstream.as_ref().map_or(0, |upstream| upstream.lease_ms);
         self.lease_end = Instant::now() + Duration::from_millis(lease_ms);
         let own = NodeView::of(&self.node.address, &report);
@@ -150,7 +150,7 @@ impl<'a, A: Arbiter> Standby<'a, A> {
         let peers = self.node.peers.clone().with_seeds(electorate.seeds).with_timeout(limit);
         let peers = self.monitor.iter().fold(peers, |peers, monitor| monitor.spare_wait(peers));
         // This survey only saves futile attempts. The promotion takes its own.
-        let nodes = peers.survey().await;
+        let nodes = peers.survey_for_promotion().await?;
         let Some(own) = nodes.first() else { return Ok(()) };
         let published = electorate.published.unwrap_or_else(|| positions_of(&nodes));
         let now = self.started.elapsed();

@@ -42,7 +42,7 @@ impl Voters {
 
     async fn come_back(&mut self, request: Request) {
         match (run_promotion(&self.peers, &request).await, request.mode) {
-            (Ok((report, _)), _) => self.comeback.succeeded(&request, report.promoted.epoch),
+            (Ok((report, _)), _) => self.comeback.succeeded(&request, report.epoch),
             (Err(error), Mode::Switchover) => {
                 warn!(%error, "cannot take the RW role back; run `headwater switchover`");
             }

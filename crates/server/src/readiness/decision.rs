@@ -103,7 +103,7 @@ fn is_caught_up(ro: &NodeView) -> bool {
 /// Whether commits and elections can depend on this RO while another voter restarts.
 fn can_replace_a_voter(ro: &NodeView) -> bool {
     let counts = ro.members.nodes.iter().any(|member| member.node == ro.id && member.counts);
-    counts && is_caught_up(ro) && ro.log.as_ref().is_none_or(|log| log.doubt.is_none())
+    counts && is_caught_up(ro) && ro.log.doubt.is_none()
 }
 
 /// Why the cluster serves without this node, or may do so. The restart of another node could then stop it.

@@ -1,6 +1,5 @@
 //! The data of a shard's head, or where to read it.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -39,14 +38,13 @@ impl Newest {
 }
 
 pub(super) struct HeadSource {
-    /// It is only read. The wrapper keeps a [`Shard`](super::Shard) unwind-safe, as it was released.
-    store: AssertUnwindSafe<Arc<dyn ColdStore>>,
+    store: Arc<dyn ColdStore>,
     name: Box<str>,
 }
 
 impl HeadSource {
     pub(super) fn new(store: Arc<dyn ColdStore>, name: &str) -> HeadSource {
-        HeadSource { store: AssertUnwindSafe(store), name: name.into() }
+        HeadSource { store: store, name: name.into() }
     }
 
     /// The store has the entry, because the reader holds the lock that its removal would need.

@@ -8,9 +8,8 @@ use std::time::Duration;
 use headwater_attach::{AttachError, Attached, Peer, attach_to_rw, describe_rw};
 use headwater_failover::follower::{LocalLog, Verdict};
 use headwater_node::EXIT_DISK_FAILED;
-use headwater_protocol::formats::WithFormats;
 use headwater_protocol::regions::log;
-use headwater_protocol::replication::{Members, ReplicationPosition};
+use headwater_protocol::replication::{MemberList, ReplicationPosition};
 use headwater_protocol::{LastRecord, Lsn};
 use headwater_replica::Switch;
 use headwater_wal::{FileError, LogCopy, OpenError, Words};
@@ -23,7 +22,7 @@ use crate::replication::storage::{identity_of, report_full_disk};
 
 const LOGGED_FAILURES_MAX: usize = 64;
 
-type Handshake = Result<WithFormats<Attached>, AttachError>;
+type Handshake = Result<Attached, AttachError>;
 
 impl Driver {
     pub(super) fn attach(&mut self, machine: &mut Machine) -> Result<Event, FollowError> {
@@ -55,15 +54,14 @@ impl Driver {
             return Ok(Event::Resumed);
         }
         let received = self.held.position().received.lsn;
-        let mut offer = WithFormats::from(self.held.prefix(state.control.offer(received)));
-        offer.last_write = state.last_write();
+        let offer = self.held.prefix(state.control.offer(received));
         match self.handshake(&peer, offer, switch) {
             None => Ok(Event::Interrupted),
             Some(Ok(attached)) => {
                 // The RW has responded. Any further delay is due to the local disk, and is no reason for a failover.
                 state.attach_failing.store(false, Ordering::Relaxed);
-                let members = attached.with(attached.value.welcome.members.clone());
-                self.execute_verdict(peer, attached.value, members)
+                let members = attached.welcome.member_list();
+                self.execute_verdict(peer, attached, members)
             }
             Some(Err(error)) => Ok(Event::Rejected(Box::new(peer), error)),
         }
@@ -99,7 +97,7 @@ impl Driver {
     fn handshake(
         &self,
         peer: &Peer,
-        offer: WithFormats<ReplicationPosition>,
+        offer: ReplicationPosition,
         switch: Option<Switch>,
     ) -> Option<Handshake> {
         if peer.rw.is_empty() {
@@ -108,11 +106,12 @@ impl Driver {
         }
         let (sender, receiver) = sync_channel(1);
         let (theirs, transport, tos) = (peer.clone(), self.task.transport, self.task.rdma_tos);
+        let last_write = self.task.state.last_write();
         let follower = std::thread::current();
         let (standby, _superseded) = switch.map(|switch| (switch.standby, switch.superseded)).unzip();
         let run = move || {
             // Without a receiver, this drops the link, which closes it.
-            let _ = sender.send(attach_to_rw(&theirs, offer, transport, tos, standby));
+            let _ = sender.send(attach_to_rw(&theirs, offer, last_write, transport, tos, standby));
             follower.unpark();
         };
         if let Err(source) = std::thread::Builder::new().name("handshake".into()).spawn(run) {
@@ -132,7 +131,7 @@ impl Driver {
         &mut self,
         peer: Peer,
         attached: Attached,
-        members: WithFormats<Members>,
+        members: MemberList,
     ) -> Result<Event, FollowError> {
         let state = self.task.state.clone();
         let history = state.identity.lock().as_ref().map(|own| own.history.clone()).unwrap_or_default();
@@ -170,7 +169,7 @@ impl Driver {
     fn adopt(
         &mut self,
         attached: &Attached,
-        members: WithFormats<Members>,
+        members: MemberList,
         keep: Lsn,
     ) -> Result<Option<LogCopy>, FileError> {
         let (state, welcome) = (&self.task.state, &attached.welcome);

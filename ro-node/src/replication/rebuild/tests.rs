@@ -56,6 +56,10 @@ fn welcome() -> Welcome {
         shm_socket: None,
         verbs: Vec::new(),
         no_verbs: String::new(),
+        fabric: None,
+        standby: true,
+        formats: Default::default(),
+        annotations: Default::default(),
     }
 }
 

@@ -30,7 +30,7 @@ impl Members {
         let recorded = self.inner.lock().absent.clone();
         let confirming = self.replicas.attached() as usize;
         let next = next_absentees(&recorded, &self.detached(), long_detached, confirming, self.needed);
-        if (next == recorded && !self.inner.lock().is_absence_unsaved) || !self.dir.can_store_absence() {
+        if next == recorded && !self.inner.lock().is_absence_unsaved {
             return Ok(false);
         }
         // A failed write leaves either absence on the disk, so both sets stay excluded until one succeeds.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use headwater_failover::NodeView;
 use headwater_failover::quorum::Quorum;
+use headwater_protocol::formats::Formats;
 use headwater_protocol::{CommitMode, Epoch, EpochStart, Lsn};
 use headwater_wal::turn_flushing_off;
 use tempfile::TempDir;
@@ -57,7 +58,7 @@ impl Cluster {
     fn persist(&mut self, node: usize, list: &List) {
         if list.version() > self.lists[node].version() {
             let formats = list.nodes.iter().map(|member| (member.node, NEWEST)).collect();
-            self.dirs[node].set_members_with_formats(&WithFormats::new(list.clone(), formats)).unwrap();
+            self.dirs[node].set_member_list(&MemberList { formats, ..list.clone().into() }).unwrap();
             self.lists[node].clone_from(list);
         }
     }
@@ -65,7 +66,7 @@ impl Cluster {
     /// `node` attaches and catches up. With `gets_update`, it also persists the revision that its acknowledgement
     /// causes.
     fn follow(&mut self, node: usize, gets_update: bool) {
-        let list = self.members.join(&hello(&self.dirs, node), NEWEST).unwrap().value;
+        let list = self.members.join(&hello(&self.dirs, node)).unwrap().members;
         self.persist(node, &list);
         self.members.acknowledge(self.dirs[node].node(), list.revision);
         if gets_update {
@@ -155,6 +156,7 @@ fn hello(dirs: &[Arc<DataDir>], node: usize) -> Hello {
         cluster_id: None,
         keeps_log: true,
         pledged: Epoch::NONE,
+        formats: Formats::own(dirs[node].node()),
     }
 }
 
@@ -171,8 +173,7 @@ fn open_members(
     history.0.push(EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node, id: None });
     let Hello { name, address, .. } = hello(dirs, rw);
     let own = Member { node, name, address, counts: false };
-    let gate = FormatGate::new(dirs[rw].clone(), NEWEST);
-    Members::open(dirs[rw].clone(), own, history, Arc::default(), gate, needed, is_same_mode).unwrap()
+    Members::open(dirs[rw].clone(), own, history, Arc::default(), needed, is_same_mode).unwrap()
 }
 
 #[test]
@@ -237,9 +238,9 @@ fn f3_a_copy_does_not_replace_the_entry_of_an_attached_ro() {
     let ro = cluster.members.replicas.add_fake(false);
     let copy = Hello { node: ro.node, ..hello(&cluster.dirs, 1) };
     let original = Hello { name: ro.name.clone(), address: ro.address.clone(), ..copy.clone() };
-    let list = cluster.members.join(&original, NEWEST).unwrap();
-    assert_eq!(list.value.nodes.len(), 2);
-    assert_eq!(cluster.members.join(&copy, NEWEST).unwrap(), list);
+    let list = cluster.members.join(&original).unwrap();
+    assert_eq!(list.members.nodes.len(), 2);
+    assert_eq!(cluster.members.join(&copy).unwrap(), list);
 }
 
 /// With *k* = 2, the previous RW alone is a promotion quorum. It must learn of *k* = 1 before a commit can omit it.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
-use headwater_protocol::formats::{ENTRY_META, EPOCH_IDS, Formats, RECEIPTS, WithFormats};
-use headwater_protocol::replication::standby::WithStandby;
-use headwater_protocol::replication::{Attach, Hello, Refusal, STEP_MAX, ToRw, Transport, send};
-use headwater_protocol::{LastRecord, receipt};
+use headwater_protocol::formats::Formats;
+use headwater_protocol::replication::{
+    Attach, Hello, Refusal, STEP_MAX, ToRo, ToRw, Transport, Welcome, send,
+};
 use headwater_security::Wire;
 use headwater_shard_log::copy;
 use tracing::info;
@@ -26,12 +26,7 @@ const MEMORY_BYTES: u64 = 1 << 20;
 const FILES: u32 = 3;
 
 impl Attacher {
-    pub(super) fn embedded_handshake(
-        &self,
-        wire: Wire,
-        hello: Hello,
-        format: u32,
-    ) -> Result<(), AttachError> {
+    pub(super) fn embedded_handshake(&self, wire: Wire, hello: Hello) -> Result<(), AttachError> {
         let formats = Formats::own(hello.node);
         let address = wire.socket().peer_addr()?.to_string();
         // Use a UUID version that no node has, so that no RO can inherit this replica's read lease suspension.
@@ -41,7 +36,7 @@ impl Attacher {
         let shm = self.memory.plan().limits.address_space.is_none().then(listen).and_then(Result::ok);
         let (shm_socket, listener) = shm.unzip();
         let mut stream = Stream::Embedded(wire, listener);
-        if let Some((refusal, message)) = self.check_embedded(&hello, format) {
+        if let Some((refusal, message)) = self.check_embedded(&hello) {
             return self.refuse(&mut stream, refusal, message);
         }
         let resources = self.reserve().or_else(|why| self.refuse(&mut stream, Refusal::Stopping, why))?;
@@ -56,20 +51,17 @@ impl Attacher {
             welcome.verbs = Vec::new();
             welcome.no_verbs = why.clone();
         }
-        let mut message = self.welcome_message(welcome);
+        let mut message = self.with_fabric(Welcome { formats, ..welcome });
         // The replica must not blame the fabric for a shortage.
         message.fabric.take_if(|_| shortage.is_some());
-        send(&mut stream, &WithFormats::new(message, formats))?;
+        send(&mut stream, &ToRo::Welcome(message))?;
 
-        let Some(WithStandby { value: request, standby: wants_standby, link: token, .. }) =
-            next_request(&mut stream, MESSAGE_BYTES_MAX)?
-        else {
-            return Ok(());
-        };
+        let Some(request) = next_request(&mut stream, MESSAGE_BYTES_MAX)? else { return Ok(()) };
+        let token = if let Request::Link(ToRw::Attach(attach)) = &request { attach.link } else { None };
         let mut standby = self.standby.take(token, &hello)?;
         let for_verbs: Option<Charge> = match (&mut standby, &request) {
             (Some(standby), _) => standby.charge.take(),
-            (None, Request::Link(ToRw::Probe { transport } | ToRw::Attach(Attach { transport, .. })))
+            (None, Request::Link(ToRw::Probe { transport, .. } | ToRw::Attach(Attach { transport, .. })))
                 if *transport == Transport::Verbs =>
             {
                 // Not a refusal, after which the replica would try no other transport.
@@ -78,48 +70,23 @@ impl Attacher {
             _ => None,
         };
         match request {
-            Request::Copy(selection) => Ok(self.send_copy(&hello, &selection, format, stream)?),
-            Request::Link(ToRw::Probe { transport }) if wants_standby => {
+            Request::Copy(selection) => Ok(self.send_copy(&hello, &selection, stream)?),
+            Request::Link(ToRw::Probe { transport, standby: true }) => {
                 self.stand_by(stream, &hello, transport, for_verbs)
             }
-            Request::Link(ToRw::Probe { transport }) => self.probe(stream, transport),
-            Request::Link(ToRw::Attach(attach))
-                if self.precedes_unreadable(&attach.stand.applied, format) =>
-            {
-                let why = format!(
-                    "the replica cannot read a record of log format {EPOCH_IDS}, so it needs a new copy"
-                );
-                self.refuse(&mut stream, Refusal::TooFarBack, why)
-            }
             Request::Link(ToRw::Attach(attach)) => {
-                let link = self.open(stream, hello, 0, attach, None, standby)?;
+                let link = self.open(stream, hello, 0, attach, standby)?;
                 self.start_shipping(link, (resources, for_verbs))
             }
             _ => self.refuse(&mut stream, Refusal::Invalid, "expected an attach message".into()),
         }
     }
 
-    /// Whether a replica that reads `format` would reject a record after `applied`: the start of format 4 or of an
-    /// epoch with an id, or a receipt with too many steps. It can read all others, so it keeps working if it copies the
-    /// state after each such record.
-    fn precedes_unreadable(&self, applied: &LastRecord, format: u32) -> bool {
-        let has_id = self.welcome.epoch().is_some_and(|epoch| epoch.id.is_some());
-        let last =
-            if has_id { Some(self.wal.recovered()) } else { self.committer.log.features().format_4_since };
-        format < EPOCH_IDS && Some(applied.lsn) < last.max(Some(self.committer.writer.last_oversized()))
-    }
-
     /// The reason to refuse an embedded replica, if any. Temporary refusals use `Stopping`, so that it retries.
-    fn check_embedded(&self, hello: &Hello, format: u32) -> Option<(Refusal, String)> {
+    fn check_embedded(&self, hello: &Hello) -> Option<(Refusal, String)> {
         let embedded = &self.committer.replicas.embedded;
         Some(if hello.name.len() > NAME_BYTES_MAX {
             (Refusal::Invalid, format!("the replica's name exceeds {NAME_BYTES_MAX} bytes"))
-        } else if format < ENTRY_META {
-            // An application must not keep the cluster from raising its log format.
-            (
-                Refusal::Invalid,
-                format!("the replica cannot read log format {ENTRY_META}; upgrade its library"),
-            )
         } else if !embedded.has_room_for(hello.node) {
             let refusal = if embedded.max == 0 { Refusal::Invalid } else { Refusal::Stopping };
             (refusal, format!("it serves at most {} embedded replicas; raise embedded_max", embedded.max))
@@ -131,18 +98,13 @@ impl Attacher {
     }
 
     /// Sends the selected shards from memory.
-    fn send_copy(&self, hello: &Hello, selection: &Selection, format: u32, stream: Stream) -> io::Result<()> {
+    fn send_copy(&self, hello: &Hello, selection: &Selection, stream: Stream) -> io::Result<()> {
         let (committer, mut out) = (&self.committer, BufWriter::with_capacity(64 << 10, stream));
         let from = committer.last();
         info!(replica = %hello.name, from = %from.lsn, "sending a copy of the state");
         committer.replicas.embedded.retain(hello.node, Some(from.lsn));
         send(&mut out, &from)
             .and_then(|()| {
-                // An older replica applies each receipt to this tombstone: see `record/receipt.rs` in `wal`.
-                let has_receipts = committer.log.format() >= RECEIPTS;
-                if has_receipts && format < RECEIPTS && selection.includes(receipt::SHARD) {
-                    copy::write_tombstone(receipt::SHARD, from.lsn, &mut out)?;
-                }
                 copy::write(&committer.log, selection, &mut out, || committer.published_after_batch())
             })
             .and_then(|()| out.flush())

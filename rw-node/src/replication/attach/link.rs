@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dashmap::DashMap;
-use headwater_protocol::regions::{PROBE_WORDS, region};
 use headwater_protocol::replication::{STEP_MAX, ToRo, Transport, send};
-use headwater_rdma::{Access, Export, Link, PROOF_WORDS, Region, multiplexed_link, shm, verbs};
+use headwater_rdma::{Export, Link, PROOF_WORDS, multiplexed_link, shm, verbs};
 use headwater_security::Wire;
 use uuid::Uuid;
 
@@ -106,24 +105,6 @@ impl Attacher {
             }
             _ => return Err(AttachError::OtherTransport),
         })
-    }
-
-    /// Opens a link for an older peer's probe, and keeps it until the peer closes it or `STEP_MAX` has passed.
-    pub(super) fn probe(&self, stream: Stream, transport: Transport) -> Result<(), AttachError> {
-        let words = Region::create("headwater-probe", PROBE_WORDS)?;
-        let exports = vec![Export { id: region::PROBE, region: words.clone(), access: Access::Read }];
-        // Expect no particular type of service, because `headwater doctor` probes with the system's default.
-        let request = LinkRequest { transport, keeps: false, exports, timeout: STEP_MAX, expected_tos: None };
-        let (link, _) = self.link(stream, request)?;
-        let until = Instant::now() + STEP_MAX;
-        loop {
-            let seen = words.rings();
-            let left = until.saturating_duration_since(Instant::now());
-            if link.closed() || left.is_zero() {
-                return Ok(());
-            }
-            words.sleep(seen, left);
-        }
     }
 }
 

@@ -137,7 +137,7 @@ impl Feed {
         wal: &Wal,
         replica: &Replica,
         chunk: Chunk<'_>,
-        control: [Post<'_>; 5],
+        control: [Post<'_>; 4],
     ) -> Result<(), ShipError> {
         let Chunk { from, words, .. } = chunk;
         (self.next, self.tail) = (from.advance(words as u64 * 8), self.tail_after(Some(&chunk)));
@@ -152,9 +152,9 @@ impl Feed {
                 self.unvalidated.push_back((from, id));
             }
             ChunkSource::Buffer => {
-                let [unordered, positions, state, clocks, doorbell] = control;
+                let [unordered, positions, clocks, doorbell] = control;
                 let payload = Post::Write { region: region::LOG, at_word, words: &self.buffer };
-                link.post(&[payload, unordered, positions, state, clocks, doorbell])?;
+                link.post(&[payload, unordered, positions, clocks, doorbell])?;
             }
             ChunkSource::Segment => {
                 let range =

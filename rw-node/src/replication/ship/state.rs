@@ -173,13 +173,9 @@ impl ShipState {
             let final_tail = if stopping { tail.get() } else { 0 };
             let unordered =
                 due.then(|| [committed.get(), log::fresh_checksum(clocks[0], committed.get()), final_tail]);
-            // An older RO ignores the `unordered` words, and relies on the order of the writes: `STOPPING` after the
-            // final tail, and the clocks after the commit LSN.
-            let (positions, state) = control.split_at(if stopping { STATE } else { control.len() });
             let posts = [
                 write(log::FRESH_LSN, unordered.as_ref().map_or(&[][..], |words| words)),
-                write(log::EPOCH, positions),
-                write(log::STATE, state),
+                write(log::EPOCH, &control),
                 write(log::CLOCK_ECHO, if due { &clocks[..] } else { &[] }),
                 Post::Ring { region: region::LOG },
             ];

@@ -65,7 +65,7 @@ fn assert_reads(host: &Host, levels: &[Consistency], is_expected: fn(Option<&Err
         Read::Heads { shards: vec![shard], with_data: true },
         Read::Names { prefix: "".into(), after: String::new(), limit },
         Read::List { prefix: "".into(), after: String::new(), limit, with_deleted: false },
-        Read::Retention { prefix: "".into() },
+        Read::Policies { prefix: "".into() },
     ];
     for read in reads {
         for level in levels {

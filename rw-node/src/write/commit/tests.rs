@@ -72,9 +72,9 @@ impl Test {
 
     /// A member list with only the RW.
     pub(crate) fn members(&self) -> Arc<Members> {
-        let (dir, gate) = (self.wal.dir().clone(), self.committer.writer.gate.clone());
+        let dir = self.wal.dir().clone();
         let own = Member { node: dir.node(), name: "rw".into(), address: "rw:1".into(), counts: false };
-        Members::open(dir, own, self.wal.history(), Arc::default(), gate, 0, true).unwrap().into()
+        Members::open(dir, own, self.wal.history(), Arc::default(), 0, true).unwrap().into()
     }
 
     /// Attaches an RO that has received the log up to `lsn`.

@@ -1,6 +1,6 @@
 //! Appends the records of an erasure. They may use the disk's headroom, because they let the node delete its log (W12).
 
-use headwater_protocol::{Error, Lsn};
+use headwater_protocol::Lsn;
 use headwater_wal::Prepared;
 
 use super::format::committed;
@@ -25,9 +25,6 @@ impl Writer {
         condition: CommitCondition,
     ) -> Decided {
         self.once(condition.into(), |state| {
-            if state.format_4_since.is_none() {
-                return Decided::refused(Error::needs_format_4("erasing"));
-            }
             let mut record = encode(state.appender.wal().appended());
             record.mark_as_removal();
             let appended = state.append(write, &mut record, condition, self.log.memory_bytes(), self);

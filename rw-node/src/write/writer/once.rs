@@ -1,12 +1,8 @@
 //! Executes a write with a request id at most once: finds its receipt, or logs one with it (I1 to I3).
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use headwater_node::Reply;
 use headwater_protocol::commit::{Effect, Outcome};
-use headwater_protocol::receipt::{
-    FORMAT_3_STEPS_MAX, Fingerprint, IdKind, Key, Receipt, WriteResult, id_used_by,
-};
+use headwater_protocol::receipt::{Fingerprint, IdKind, Key, Receipt, WriteResult};
 use headwater_protocol::{Error, Lsn, Seqno};
 use headwater_shard_log::Step;
 use headwater_wal::Prepared;
@@ -20,7 +16,7 @@ pub(crate) struct WriteId {
     pub(crate) kind: IdKind,
     pub(crate) key: Key,
     pub(crate) fingerprint: Fingerprint,
-    /// The fingerprint with the LSNs of its prefix conditions, which the receipts of earlier releases have (I5).
+    /// The fingerprint with the LSNs of its prefix conditions, which stored receipts of release 1cc7b16e have (I5).
     pub(crate) exact_fingerprint: Fingerprint,
     pub(crate) since: Option<Lsn>,
     pub(crate) is_retry: bool,
@@ -66,9 +62,6 @@ impl Writer {
 
     /// The decision for an attempt that must not be executed.
     fn recognize(&self, state: &mut State, id: &WriteId) -> Option<Decided> {
-        if state.format_4_since.is_none() {
-            return Some(Decided::refused(Error::id_needs_format_4()));
-        }
         // Only its own retry can have overtaken a generated id's first attempt. Connections end with the epoch, so this
         // RW would have logged that retry, after `since`.
         if id.kind == IdKind::Generated && !id.is_retry && id.since >= Some(state.last_retry) {
@@ -79,10 +72,10 @@ impl Writer {
             Some((receipt, lsn)) if [id.fingerprint, id.exact_fingerprint].contains(&receipt.fingerprint) => {
                 Some(Decided::repeated(reply(receipt.result, lsn), lsn))
             }
-            Some((receipt, lsn)) => Some(Decided::observed(id_used_by(&receipt.result, lsn), lsn)),
+            Some((receipt, lsn)) => Some(Decided::observed(receipt.result.id_reused(lsn), lsn)),
             None if id.since.is_none_or(|since| since >= committed.horizon(id.kind)) => None,
             // I3: the receipt of another attempt would be above `since`, so it may have been dropped.
-            None if id.is_retry => Some(Decided::refused(Error::id_expired())),
+            None if id.is_retry => Some(Decided::refused(Error::IdExpired)),
             None => Some(Decided::refused(Error::Overloaded(
                 "too many writes overtook this one; nothing was written".into(),
             ))),
@@ -114,11 +107,6 @@ impl Writer {
             Basis::Receipt | Basis::Repetition | Basis::Request => decided,
         }
     }
-
-    /// The LSN of this epoch's last record with too many steps for a reader of log format 3.
-    pub(crate) fn last_oversized(&self) -> Lsn {
-        Lsn::new(self.last_oversized.load(Relaxed))
-    }
 }
 
 impl State {
@@ -140,14 +128,10 @@ impl State {
         };
         let receipt = Receipt::new(id.kind, id.key, id.fingerprint, result());
         let mut record = Prepared::with_receipt(&receipt, steps.as_ref(), self.appender.wal().appended());
-        let is_oversized = steps.as_ref().len() > FORMAT_3_STEPS_MAX;
         let lsn = self.append(Write::of(steps, lo), &mut record, condition, stored, writer)?;
         self.receipts.insert(receipt, lsn);
         if id.is_retry {
             self.last_retry = lsn;
-        }
-        if is_oversized {
-            writer.last_oversized.store(lsn.get(), Relaxed);
         }
         Ok(lsn)
     }

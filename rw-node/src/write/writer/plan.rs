@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use headwater_protocol::commit::{Effect, Operation};
-use headwater_protocol::receipt::operation_failed;
 use headwater_protocol::{Error, Lsn, Seqno, ShardName};
 use headwater_shard_log::{Step, StepKind};
 
@@ -32,17 +31,16 @@ pub(super) fn plan(
         effects: Vec::with_capacity(count),
         shards: HashMap::with_capacity(count),
     };
-    for (index, operation) in operations.into_iter().enumerate() {
+    for (index, operation) in (0..).zip(operations) {
         let shard = operation.shard().clone();
         let before = plan.shards.get(&shard).copied().or_else(|| state(&shard));
         let step = step(operation, before).map_err(|error| match error {
             error if count == 1 => error,
-            // Clients recognize this error by the start of its text.
-            Error::InvalidArgument(ref why) if error.is_shard_deleted() => {
-                Error::InvalidArgument(format!("{why} (the commit's operation at index {index})"))
+            Error::ShardDeleted { shard, head, .. } => {
+                Error::ShardDeleted { shard, head, operation: Some(index) }
             }
-            Error::InvalidArgument(why) => operation_failed(index, &shard, &why),
-            error => operation_failed(index, &shard, &error.to_string()),
+            Error::InvalidArgument(why) => Error::operation_failed(index, &shard, &why),
+            error => Error::operation_failed(index, &shard, &error.to_string()),
         })?;
         let Some(step) = step else {
             plan.effects.push(Effect::Removed(0));

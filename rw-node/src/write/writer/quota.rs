@@ -100,6 +100,12 @@ impl Writer {
     }
 }
 
+/// The memory of a new entry without its data.
+#[inline]
+fn entry_overhead() -> u64 {
+    entries_memory(1, 0) + metas_memory(1)
+}
+
 impl State {
     /// Whether a write that adds up to `added` bytes has to wait for an eviction (H6).
     ///
@@ -118,12 +124,12 @@ impl State {
             Write::One(Change::Append { shard, seqno, data }, lo) => {
                 // An idle shard grows about as much as a new one.
                 let may_be_new = lo == seqno || writer.log.idle_shards() > 0;
-                self.entry_overhead() + data.len() as u64 + if may_be_new { shard_memory(shard) } else { 0 }
+                entry_overhead() + data.len() as u64 + if may_be_new { shard_memory(shard) } else { 0 }
             }
             // Counting every shard as new saves the lookups.
             Write::Commit(steps) => {
                 let runs = steps.chunk_by(|a, b| a.shard == b.shard);
-                added_entries(steps, self.entry_overhead())
+                added_entries(steps, entry_overhead())
                     + runs.map(|run| shard_memory(&run[0].shard)).sum::<u64>()
             }
         };
@@ -131,12 +137,6 @@ impl State {
             return Ok(added);
         }
         self.admit_near_quota(write, stored, added, writer)
-    }
-
-    /// The memory of a new entry without its data.
-    #[inline]
-    fn entry_overhead(&self) -> u64 {
-        entries_memory(1, 0) + metas_memory(self.meta_since.is_some().into())
     }
 
     #[cold]
@@ -164,8 +164,8 @@ impl State {
                     self.interval(log, shard).is_none_or(|s| s.deleted)
                         || log.read(shard.as_str(), Shard::is_idle) == Some(true)
                 });
-                let added = added_entries(steps, self.entry_overhead()) + new.map(shard_memory).sum::<u64>();
-                Demand::new(added, freed(steps, self.entry_overhead(), log, added))
+                let added = added_entries(steps, entry_overhead()) + new.map(shard_memory).sum::<u64>();
+                Demand::new(added, freed(steps, entry_overhead(), log, added))
             }
         };
         let uncommitted = self.added.uncommitted();
@@ -180,7 +180,7 @@ impl State {
             return Err(Error::Overloaded(EVICTION_BEHIND.into()));
         }
         match (writer.memory.admit(stored(), uncommitted, demand), relief) {
-            (Err(_), Relief::Blocked(why)) => Err(Error::memory_quota(format_args!(
+            (Err(_), Relief::Blocked(why)) => Err(Error::MemoryQuota(format!(
                 "older entries cannot move to disk: {why}; nothing was written"
             ))),
             (admitted, _) => admitted.map(|()| demand.added),

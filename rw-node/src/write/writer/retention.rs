@@ -34,9 +34,6 @@ impl Writer {
         change: PolicyChange,
         submission: Submission,
     ) -> Result<Decided, Error> {
-        if change.policy.tombstone_age_ms.is_some() && state.format_4_since.is_none() {
-            return Err(Error::needs_format_4("a tombstone age"));
-        }
         let (before, version) = state.policies.clone().unwrap_or_default();
         let mut policies =
             if state.policies.is_some() { Policies::decode(&before)? } else { Policies::default() };
@@ -48,10 +45,6 @@ impl Writer {
         if !is_changed && (state.policies.is_none() || submission.condition.mode == CommitMode::Local) {
             let unchanged = Outcome::Committed { lsn: version, effects: Vec::new() };
             return Ok(Decided::observed(Reply::Commit(unchanged), version));
-        }
-        // T1: require log format 3, so that no earlier release, which would ignore the policies, can become the RW.
-        if state.meta_since.is_none() {
-            return Err(Error::needs_format_3("retention"));
         }
         let json = policies.encode();
         let bytes_max = POLICIES_BYTES_MAX.min(state.appender.wal().ring().bytes() / RING_ENTRIES_MIN);

@@ -119,13 +119,13 @@ fn responses() {
 }
 
 #[tokio::test]
-async fn a_node_serves_a_protocol_1_session() {
+async fn a_node_serves_a_pinned_session() {
     let cluster = Cluster::start(&[], &[]).await;
     replay(&cluster.rw, "client-session.txt");
 }
 
 #[tokio::test]
-async fn a_lease_holder_serves_a_protocol_1_session() {
+async fn a_lease_holder_serves_a_pinned_session() {
     let cluster = cluster_with_lease_holder().await;
     let ro = &cluster.ros[0];
     let committed = cluster.rw.status().await.positions.visible;
@@ -151,7 +151,7 @@ pub(crate) fn replay(node: &Node, session: &str) {
 }
 
 #[tokio::test]
-async fn a_node_accepts_a_protocol_1_login() {
+async fn a_node_accepts_a_pinned_login() {
     let dir = tempfile::tempdir().unwrap();
     let secret = dir.path().join("secret");
     fs::write(&secret, "0123456789abcdef").unwrap();
@@ -159,7 +159,7 @@ async fn a_node_accepts_a_protocol_1_login() {
     node.set("secret-file", secret.display()).set("users", fixture("users.toml").display()).start().await;
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut preamble = *b"HDWTRCLI\x01\0\x01\0\x01\0\0\0";
+    let mut preamble = *b"HDWTRCLI\x04\0\x01\0\x01\0\0\0";
     stream.write_all(&preamble).unwrap();
     stream.read_exact(&mut preamble).unwrap();
     assert_eq!(preamble[12] & 0b11, 1, "login is required and TLS is not");

@@ -4,15 +4,15 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use bytes::{Buf, BytesMut};
-use headwater_harness::cluster::{Cluster, Node, PATIENCE};
+use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
 use headwater_protocol::frame::{self, Frame, Outgoing};
-use headwater_protocol::response::Reflects;
-use headwater_protocol::v2::{Request, RequestFrame, Response};
+use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served, ShardInfo};
 use headwater_tests::kit::{seqno, shard};
 
-use crate::client_protocol::{bytes, replay};
+use crate::client_protocol::bytes;
 use crate::support::fixture_value;
 
 const FILE: &str = "client-frames-2.txt";
@@ -22,10 +22,10 @@ const ID: u64 = 7;
 pub(crate) fn call(node: &Node, deadline_ms: u32, request: Request) -> Response {
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.set_read_timeout(Some(PATIENCE * 2)).unwrap();
-    let mut preamble = *b"HDWTRCLI\x02\0\x01\0\0\0\0\0";
+    let mut preamble = *b"HDWTRCLI\x04\0\x01\0\0\0\0\0";
     stream.write_all(&preamble).unwrap();
     stream.read_exact(&mut preamble).unwrap();
-    assert_eq!(&preamble[..12], b"HDWTRCLI\x02\0\x01\0");
+    assert_eq!(&preamble[..12], b"HDWTRCLI\x04\0\x04\0");
     let mut buffer = BytesMut::new();
     RequestFrame::new(ID, deadline_ms, request).encode(&mut buffer);
     stream.write_all(&buffer.split()).unwrap();
@@ -134,29 +134,4 @@ fn responses() {
     ] {
         assert_response(FILE, name, response);
     }
-}
-
-/// These errors travel as version 1 errors, so clients of other releases recognize them by their text.
-#[test]
-fn the_texts_that_mark_new_errors() {
-    assert!(Error::InvalidArgument("the shard was deleted: s".into()).is_shard_deleted());
-    assert!(Error::Overloaded("the memory quota is exhausted: 1 GiB".into()).is_memory_quota());
-    assert!(Error::InvalidArgument("this write needs log format 2: ro".into()).is_upgrade_needed());
-    let format_3 = "retention needs log format 3; run `headwater upgrade-format`";
-    assert!(Error::InvalidArgument(format_3.into()).is_upgrade_needed());
-}
-
-#[tokio::test]
-async fn a_protocol_1_client_sees_the_same_bytes_in_a_format_2_cluster() {
-    let cluster = Cluster::start(&[], &[]).await;
-    let gone = shard("gone");
-    commit(&cluster.rw, Commit::new().append(&gone, "a").append(&gone, "b").delete(&gone)).unwrap();
-    // Its listing must not show the tombstone.
-    replay(&cluster.rw, "client-session.txt");
-
-    let mut stream = TcpStream::connect(cluster.rw.address()).unwrap();
-    let (sent, mut received) = (*b"HDWTRCLI\x01\0\x01\0\0\0\0\0", [0; 16]);
-    stream.write_all(&sent).unwrap();
-    stream.read_exact(&mut received).unwrap();
-    assert_eq!(received, sent);
 }

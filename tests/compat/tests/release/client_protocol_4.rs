@@ -5,10 +5,11 @@ use std::time::Duration;
 use headwater_client::{FeedStart, RetentionPolicy};
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::forwarding::{Author, Hop};
+use headwater_protocol::request::Request;
 use headwater_protocol::request_id::{RequestId, WriteAttempt};
+use headwater_protocol::response::Response;
 use headwater_protocol::shard_write::{Action, Precondition, ShardWrite};
-use headwater_protocol::v2::{Request, Response};
-use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
+use headwater_protocol::{CommitMode, Consistency, Lsn};
 use headwater_tests::kit::{seqno, shard};
 
 use crate::client_protocol_2::{assert_request, assert_response};
@@ -67,12 +68,4 @@ fn responses() {
     let response = Response::Commit(Outcome::Committed { lsn: LSN, effects: vec![] }).into();
     assert_response(FILE, "recorded", Response::Recorded { repeated: true, response });
     assert_response(FILE, "mark", Response::Mark { lsn: LSN, synced: true });
-}
-
-#[test]
-fn the_texts_that_mark_new_errors() {
-    assert!(Error::InvalidArgument("the request id was used for another write".into()).is_id_reused());
-    assert!(Error::Unknown("the request id has expired".into()).is_id_expired());
-    let format_4 = "erasure needs log format 4; run `headwater upgrade-format`";
-    assert!(Error::InvalidArgument(format_4.into()).is_upgrade_needed());
 }

@@ -119,7 +119,6 @@ async fn request_ids_erasure_and_administration() {
         "erase",
         "commit-mode",
         "acknowledge-loss",
-        "upgrade-format",
     ] {
         online(cluster.dir.path(), &cluster.rw, args);
     }

@@ -6,10 +6,6 @@
 
 use std::path::Path;
 
-use headwater_client::{Consistency, Options, RetentionPolicy};
-use headwater_harness::cluster::{Node, PATIENCE, connect};
-use headwater_tests::kit::Relay;
-use headwater_tests::kit::flags::FORMAT_2;
 use serde_json::{Value, json};
 
 use crate::stored_data::node;
@@ -24,13 +20,6 @@ pub(crate) fn feed(dir: &Path, address: &str, args: &str) -> (Vec<Value>, Value)
     (serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap).collect(), report)
 }
 
-#[track_caller]
-fn assert_needs_upgrade(dir: &Path, address: &str, remedy: &str) {
-    let error = &feed(dir, address, "").1["error"];
-    assert_eq!(error["reason"], "upgrade-needed", "{error}");
-    assert!(error["message"].as_str().unwrap().contains(remedy), "{error}");
-}
-
 /// The changes may have more fields than the stored ones.
 #[track_caller]
 pub(crate) fn assert_matches(changes: &[Value], stored: &[Value], context: &str) {
@@ -38,30 +27,6 @@ pub(crate) fn assert_matches(changes: &[Value], stored: &[Value], context: &str)
     for (change, stored) in changes.iter().zip(stored) {
         for (field, value) in stored.as_object().unwrap() {
             assert_eq!(change.get(field), Some(value), "{context}: {field}");
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_released_protocol_needs_an_upgrade() {
-    for version in [1, 2] {
-        let dir = tempfile::tempdir().unwrap();
-        let mut node = Node::rw(dir.path(), "rw");
-        let relay = Relay::with_protocol(node.address(), version).await;
-        let address = relay.address().to_owned();
-        node.set("advertise", &address).set(FORMAT_2.0, FORMAT_2.1).start().await;
-        let remedy = format!("protocol version {version}; upgrade that node");
-        assert_needs_upgrade(dir.path(), &address, &remedy);
-
-        // The client reports this remedy only for a request that it has not sent.
-        let client =
-            connect(Options { nodes: vec![address], deadline: PATIENCE, ..Options::default() }).await;
-        for error in [
-            client.set_retention(&RetentionPolicy::new("p")).await.unwrap_err(),
-            client.remove_retention("p").await.unwrap_err(),
-            client.retention(Consistency::Strong).await.unwrap_err(),
-        ] {
-            assert!(error.is_upgrade_needed() && error.to_string().contains(&remedy), "{error}");
         }
     }
 }
@@ -76,10 +41,6 @@ async fn the_feed_has_every_stored_entry() {
         }
         let mut node = node(dir, if is_old { "restored" } else { "rw" });
         node.start().await;
-        if is_old {
-            assert_needs_upgrade(dir, node.address(), "headwater upgrade-format");
-            succeed(&mut cli(dir, node.address(), "upgrade-format"));
-        }
         succeed(&mut cli(dir, node.address(), "append @new text"));
 
         let (all, report) = feed(dir, node.address(), "");

@@ -1,10 +1,8 @@
 //! The JSON messages: the replication handshake, control commands and node status.
 
-use headwater_protocol::formats::WithFormats;
-use headwater_protocol::order::{AdminCommand, Obeyed, Order};
-use headwater_protocol::replication::standby::WithStandby;
+use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::replication::{ToRo, ToRw};
-use headwater_protocol::status::{NodeReport, NodeStatus};
+use headwater_protocol::status::NodeStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -39,8 +37,8 @@ fn every_message_decodes_and_encodes() {
             "order" => round_trip::<Order>(json),
             "obeyed" => round_trip::<Obeyed>(json),
             "status" => round_trip::<NodeStatus>(json),
-            "report" => round_trip::<NodeReport>(json),
-            "admin" => round_trip::<AdminCommand>(json),
+            "report" => round_trip::<NodeStatus>(json),
+            "admin" => round_trip::<Order>(json),
             other => panic!("unknown message type {other}"),
         }
     }
@@ -49,34 +47,15 @@ fn every_message_decodes_and_encodes() {
 #[test]
 fn the_messages_of_db3af3b2_decode_and_encode() {
     let message = |name| fixture_value("messages-db3af3b2.txt", name);
-    round_trip::<WithFormats<ToRw>>(&message("to-rw/hello"));
-    round_trip::<WithFormats<WithStandby<ToRo>>>(&message("to-ro/welcome"));
-    round_trip::<WithFormats<Order>>(&message("order/members"));
-    round_trip::<NodeReport>(&message("report/rw"));
-    round_trip::<NodeReport>(&message("report/ro"));
+    round_trip::<ToRw>(&message("to-rw/hello"));
+    round_trip::<ToRo>(&message("to-ro/welcome"));
+    round_trip::<Order>(&message("order/members"));
+    round_trip::<NodeStatus>(&message("report/rw"));
+    round_trip::<NodeStatus>(&message("report/ro"));
 }
 
 /// Covers the fields that `status.txt` cannot, because a healthy cluster leaves them out or null.
 #[test]
 fn a_report_with_every_optional_field_decodes_and_encodes() {
-    round_trip::<NodeReport>(&fixture_value("messages-3.txt", "report"));
-}
-
-#[test]
-fn the_field_formats_is_optional_and_version_1_ignores_it() {
-    fn check<M: Serialize + DeserializeOwned>(new: &str, old: &str) {
-        let json = |text: &str| serde_json::from_str::<Value>(text).unwrap();
-        round_trip::<WithFormats<M>>(new);
-        assert!(serde_json::from_str::<WithFormats<M>>(old).unwrap().formats.is_empty());
-        assert_eq!(serde_json::to_value(serde_json::from_str::<M>(new).unwrap()).unwrap(), json(old));
-    }
-    for line in fixture_lines("messages-2.txt") {
-        let (name, new) = line.split_once(' ').unwrap();
-        let old = fixture_value("messages.txt", name);
-        match name.split('/').next().unwrap() {
-            "to-rw" => check::<ToRw>(new, &old),
-            "to-ro" => check::<ToRo>(new, &old),
-            _ => check::<Order>(new, &old),
-        }
-    }
+    round_trip::<NodeStatus>(&fixture_value("messages-3.txt", "report"));
 }

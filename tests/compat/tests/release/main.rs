@@ -62,5 +62,5 @@ mod client_protocol_4;
 mod json_messages;
 mod replication;
 mod peers_of_db3af3b2;
-mod format_gate;
-mod before_format_4;
+mod older_protocols;
+mod epoch_ids;

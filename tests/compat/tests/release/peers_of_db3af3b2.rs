@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use bytes::Buf;
 use headwater_harness::cluster::{Cluster, Node, eventually};
 use headwater_protocol::frame::Outgoing;
-use headwater_protocol::v2::Response;
+use headwater_protocol::response::Response;
 use headwater_protocol::{Error, Lsn};
 use headwater_tests::kit::{seqno, shard};
 use serde_json::{Value, json};
@@ -14,20 +14,18 @@ use serde_json::{Value, json};
 use crate::replication::{LOG, Peer, SCRIPTED_LINK, attach};
 use crate::support::{LONG_LEASE, closed_address, fixture_value, json};
 
-const PROTOCOL: u8 = 4;
 /// The word of the log region whose two highest bits say that writes may be reordered, and that read leases exist.
 const AWAITED: u64 = 12;
 
 /// Without `formats`, that release refuses a peer, or forgets the cluster's commit mode.
 #[tokio::test]
 async fn an_rw_announces_log_formats_standby_links_and_its_control_words() {
-    let flags = Vec::from_iter(SCRIPTED_LINK.into_iter().filter(|(flag, _)| *flag != "log-format-max"));
-    let cluster = Cluster::start(&flags, &[]).await;
+    let cluster = Cluster::start(&SCRIPTED_LINK, &[]).await;
     let (_reserved, closed) = closed_address();
     let mut hello: Value =
         serde_json::from_str(&fixture_value("messages-db3af3b2.txt", "to-rw/hello")).unwrap();
     hello["address"] = closed.into();
-    let mut peer = Peer::speaking(PROTOCOL, TcpStream::connect(cluster.rw.address()).unwrap());
+    let mut peer = Peer::new(TcpStream::connect(cluster.rw.address()).unwrap());
     peer.send(&hello);
     let welcome = peer.receive("welcome");
     let [rw, ro] = [&welcome, &hello].map(|message| message["node"].as_str().unwrap());
@@ -46,7 +44,7 @@ async fn an_ro_announces_its_log_format() {
     let mut ro = Node::ro(dir.path(), "ro", &listener.local_addr().unwrap().to_string(), "tcp");
     ro.spawn();
     let (stream, _) = eventually("the RO connects", async || listener.accept().ok()).await;
-    let hello = Peer::speaking(PROTOCOL, stream).receive("hello");
+    let hello = Peer::new(stream).receive("hello");
     assert_eq!(hello["formats"], json!({ hello["node"].as_str().unwrap(): 4 }));
 }
 
@@ -57,7 +55,7 @@ async fn every_node_reports_its_log_format_and_that_it_forwards_writes() {
     let written = json(cluster.dir.path(), &cluster.rw, "append s data --commit applied~1");
     assert_eq!(written["seqno"], 0);
     for node in cluster.nodes() {
-        let report = json!(node.report().await);
+        let report = json!(node.status().await);
         assert!(report["log_format"] == 4 && report["health"]["forwards_writes"] == true, "{report}");
     }
 }
@@ -68,12 +66,16 @@ fn errors_keep_their_codes_and_phrases() {
     let deleted =
         "the shard was deleted: s ended at seqno 3; to reuse the name, recreate it at a higher seqno";
     for (error, code, phrase) in [
-        (Error::memory_quota("why"), 1, "the memory quota is exhausted"),
-        (Error::history_unreadable(Lsn::new(64), "why"), 4, "it cannot read its history"),
+        (Error::MemoryQuota("why".into()), 1, "the memory quota is exhausted"),
+        (
+            Error::HistoryUnreadable { applied: Lsn::new(64), why: "why".into() },
+            4,
+            "it cannot read its history",
+        ),
         (Error::shard_deleted(&shard("s"), seqno(3)), 5, deleted),
-        (Error::history_lost("why"), 5, "the position is not in this cluster's history"),
-        (Error::id_reused(), 5, "the request id was used for another write"),
-        (Error::id_expired(), 11, "the request id has expired"),
+        (Error::HistoryLost("why".into()), 5, "the position is not in this cluster's history"),
+        (Error::IdReused("outcome".into()), 5, "the request id was used for another write"),
+        (Error::IdExpired, 11, "the request id has expired"),
     ] {
         let mut encoded = Outgoing::default();
         Response::from(error).encode(7, &mut encoded);

@@ -1,4 +1,4 @@
-//! Log shipping over TCP between a real node and a scripted peer that speaks protocol 1, in both roles.
+//! Log shipping over TCP between a real node and a scripted peer of release db3af3b2, in both roles.
 //!
 //! The peer shares no code with the nodes. Its numbers are those of `docs/internals/formats.md`.
 
@@ -12,7 +12,6 @@ use std::time::Instant;
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_protocol::status::{ReadLeaseState, SERVED_BY_LEASE};
 use headwater_protocol::{Consistency, Served, ShardName};
-use headwater_tests::kit::flags::FORMAT_2;
 use headwater_tests::kit::{NodeExt, Process};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -51,18 +50,13 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(stream: TcpStream) -> Peer {
-        Peer::speaking(1, stream)
-    }
-
-    /// A peer that offers the protocol versions from 1 to `newest`.
-    pub(crate) fn speaking(newest: u8, mut stream: TcpStream) -> Peer {
+    pub(crate) fn new(mut stream: TcpStream) -> Peer {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(&[&b"HDWTRREP"[..], &[newest, 0, 1, 0, 0, 0, 0, 0]].concat()).unwrap();
+        stream.write_all(&[&b"HDWTRREP"[..], &[4, 0, 1, 0, 0, 0, 0, 0]].concat()).unwrap();
         let mut peer = Peer { stream, memory: BTreeMap::new() };
         let preamble: [u8; 16] = peer.bytes();
-        // The newest supported version may rise. The oldest stays 1.
-        assert_eq!((&preamble[..8], &preamble[10..12]), (&b"HDWTRREP"[..], &[1, 0][..]));
+        // The newest supported version may rise. The oldest stays 4.
+        assert_eq!((&preamble[..8], &preamble[10..12]), (&b"HDWTRREP"[..], &[4, 0][..]));
         peer
     }
 
@@ -149,8 +143,8 @@ fn exchange_regions(incoming: &mut Peer, outgoing: &mut Peer, ours: &[[u64; 2]],
 }
 
 /// Settings for an RW that exports `RW_REGIONS`.
-pub(crate) const SCRIPTED_LINK: [(&str, &str); 5] =
-    [FORMAT_2, LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
+pub(crate) const SCRIPTED_LINK: [(&str, &str); 4] =
+    [LONG_LEASE, ("ring-bytes", "256KiB"), ("shard-slots", "16"), ("page-slots", "32")];
 
 /// Continues an RO's handshake after the welcome, and returns the link's outgoing connection.
 pub(crate) fn attach(rw: &Node, incoming: &mut Peer) -> Peer {
@@ -163,7 +157,7 @@ pub(crate) fn attach(rw: &Node, incoming: &mut Peer) -> Peer {
 }
 
 #[tokio::test]
-async fn an_rw_ships_to_a_protocol_1_ro() {
+async fn an_rw_ships_to_a_scripted_ro() {
     let cluster = Cluster::start(&SCRIPTED_LINK, &[]).await;
     let (_reserved, closed) = closed_address();
     let mut hello = message("to-rw/hello");
@@ -187,13 +181,15 @@ async fn an_rw_ships_to_a_protocol_1_ro() {
         "epoch, tail, commit LSN, state"
     );
 
-    // The log is an epoch start of 16 words and an append of 9, with chained checksums.
+    // The log is an epoch start of 16 words, a format record of 8 and an append of 9, with chained checksums.
     let log: Vec<_> = (0..lsn / 8).map(|at| incoming.memory[&(RING + at)]).collect();
-    let (epoch_start, append) = log.split_at(16);
+    let (epoch_start, rest) = log.split_at(16);
+    let (format, append) = rest.split_at(8);
+    assert_eq!([format[0], format[1], format[7]], [8 | 7 << 32, 192, 4]);
     assert_eq!(epoch_start[..3], [72 | 3 << 32, 128, 1]);
     assert_eq!(append[..3], [16 | 1 << 32 | 1 << 48, lsn, 1]);
     assert_eq!(to_bytes(&append[7..]), b"\0\0\0\0\0\0\0\0spayload");
-    for (record, chain) in [(epoch_start, 0), (append, epoch_start[6])] {
+    for (record, chain) in [(epoch_start, 0), (format, epoch_start[6]), (append, format[6])] {
         assert_eq!(record[5], xxh3_64(&to_bytes(&record[7..])));
         assert_eq!(record[6], xxh3_64_with_seed(&to_bytes(&record[..6]), chain));
     }
@@ -238,7 +234,7 @@ async fn ship_to_new_ro(dir: &Path, flags: &[(&'static str, &str)]) -> (Node, Pe
     exchange_regions(&mut incoming, &mut outgoing, RW_REGIONS, RO_REGIONS);
 
     outgoing.write(LOG, RING, &log);
-    outgoing.write(LOG, 8, &[1, end, end, 1, 0b111]);
+    outgoing.write(LOG, 8, &[1, end, end, 1, 1 << 63 | 0b111]);
     // Received, applied, and flushed on the RO.
     assert_eq!([8, 9, 10].map(|at| incoming.wait_for(PROGRESS, at, end)), [end; 3]);
     // The RO echoes the RW's clock, which renews the quorum lease.
@@ -248,7 +244,7 @@ async fn ship_to_new_ro(dir: &Path, flags: &[(&'static str, &str)]) -> (Node, Pe
 }
 
 #[tokio::test]
-async fn an_ro_follows_a_protocol_1_rw() {
+async fn an_ro_follows_a_scripted_rw() {
     let dir = tempfile::tempdir().unwrap();
     let (ro, _incoming, _outgoing, _) = ship_to_new_ro(dir.path(), &[]).await;
     assert_eq!(ro.status().await.entries, 2);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use headwater_client::{Client, CommitMode, Consistency, Lsn, RetentionPolicy};
 use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_protocol::Served;
-use headwater_protocol::response::Reflects;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::{Reflects, Response};
 use headwater_tests::kit::{NodeExt, seqno, shard};
 
 use crate::client_protocol_2::{assert_request, assert_response};
@@ -42,10 +42,8 @@ fn frames() {
 
 /// The lowest seqnos of [`SHARDS`], after a complete pass.
 async fn enforced(node: &Node, client: &Client) -> Vec<u64> {
-    node.until_report("a pass ends", |report| {
-        report.retention.as_ref().is_some_and(|status| status.passes > 0)
-    })
-    .await;
+    node.until("a pass ends", |report| report.retention.as_ref().is_some_and(|status| status.passes > 0))
+        .await;
     let bounds = client.bounds(&SHARDS.map(shard), Consistency::Strong).await.unwrap();
     bounds.shards.into_iter().map(|shard| shard.unwrap().lo.get()).collect()
 }
@@ -57,15 +55,14 @@ async fn stored_policies_are_enforced_and_keep_their_encoding() {
     node.set("retention-every", "10ms").start().await;
     let client = node.client(PATIENCE).await;
     // The node has no other member to check its clock against, and has been down since the data was written.
-    node.until_report("entries expire by running time", |report| {
+    node.until("entries expire by running time", |report| {
         report.retention.as_ref().is_some_and(|status| status.removed_entries == 15)
     })
     .await;
     assert_eq!(enforced(&node, &client).await, [6, 5, 4, 0]);
     assert!(client.confirm_clock().await.unwrap().was_waiting);
-    let passes = node.report().await.retention.unwrap().passes;
-    node.until_report("two more passes", |report| report.retention.as_ref().unwrap().passes > passes + 2)
-        .await;
+    let passes = node.status().await.retention.unwrap().passes;
+    node.until("two more passes", |report| report.retention.as_ref().unwrap().passes > passes + 2).await;
     assert_eq!(enforced(&node, &client).await, [6, 5, 4, 0]);
 
     assert!(client.remove_retention("bytes").await.unwrap());
@@ -84,8 +81,6 @@ async fn what_a_client_of_a_release_wrote_to_the_reserved_shard_is_ignored() {
         let stored =
             client.bounds(&[shard(POLICIES)], Consistency::Strong).await.unwrap().shards.remove(0).unwrap();
         assert_eq!((stored.head, stored.deleted), (seqno(1), name == "tombstone"));
-        assert!(client.set_retention(&policy).await.unwrap_err().is_upgrade_needed(), "{name}");
-        client.upgrade_format().await.unwrap();
         if !stored.deleted {
             // The shard now has a change in format 3, but its head has no LSN.
             client.truncate(&shard(POLICIES), stored.head).await.unwrap();

@@ -27,5 +27,5 @@ async fn stubs_open_unchanged_and_an_empty_one_gets_the_same_bytes() {
         scan.entries.into_iter().map(|entry| entry.data).eq((0..60).map(|seqno| format!("{seqno:04000}")))
     );
     assert_eq!(stubs(), stored);
-    assert_eq!(rw.report().await.history.unwrap().offloaded_files, stored.len() as u64);
+    assert_eq!(rw.status().await.history.unwrap().offloaded_files, stored.len() as u64);
 }

@@ -11,7 +11,8 @@ use headwater_client::Promotion;
 use headwater_harness::cluster::{Node, PATIENCE};
 use headwater_harness::promotion::promote;
 use headwater_protocol::Consistency;
-use headwater_protocol::v2::{Request, Response};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 
 use crate::client_protocol_2::call;
 use crate::stored_data::{assert_complete, file_names, node, readdress, remove_files};

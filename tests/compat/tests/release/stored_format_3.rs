@@ -52,9 +52,7 @@ async fn each_releases_entries_survive_the_upgrade_and_report_no_metadata() {
         succeed(&mut command(dir, "headwater restore archive --to restored"));
         let mut node = node(dir, "restored");
         node.start().await;
-        let upgrade = json(dir, &node, "upgrade-format");
-        let [previous, format] = ["previous_format", "format"].map(|field| upgrade[field].as_u64().unwrap());
-        assert!(previous < 3 && format >= 3, "{upgrade}");
+        assert_eq!(node.status().await.log_format, 4);
         let client = node.client(PATIENCE).await;
         let shard = shard("@new");
         let (before, mut last) = (file_names(&node.data_dir()), None);

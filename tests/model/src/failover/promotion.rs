@@ -286,7 +286,7 @@ impl Failover {
         let known_rw = driver
             .attempt
             .previous_rw()
-            .filter(|rw| rw.log == Some(state.nodes[host_at(&rw.address)].failover_status()));
+            .filter(|rw| rw.log == state.nodes[host_at(&rw.address)].failover_status());
         let participants = driver.promised().iter().chain(known_rw.map(|rw| host_at(&rw.address))).collect();
         state.check_limits_of_promotion(List::of(&choice.members).hosts(), participants, self.replicas);
         match driver.mode {

@@ -89,7 +89,8 @@ impl Failover {
         view.received = Lsn::new(node.log.len() as u64);
         (view.upstream, view.attached) = (node.upstream.map(address), node.rw().is_some());
         view.followers = state.followers(host).len().into();
-        let log = view.log.insert(node.failover_status());
+        view.log = node.failover_status();
+        let log = &mut view.log;
         log.doubt.take_if(|_| self.is(Mutant::DoubtHidden));
         if self.is(Mutant::PermitInherited) && node.list.permit.is_some() {
             log.annotations.election_permit = Some(permit(node.list.epoch));

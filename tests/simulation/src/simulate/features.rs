@@ -39,7 +39,7 @@ pub(super) enum Feature {
     Embedded,
     /// A client reads through views
     Views,
-    /// The cluster starts in log format 2, and upgrades during the faults
+    /// The cluster starts on a log of format 1
     FormatUpgrade,
     /// A client keeps filling and freeing a small memory quota
     Quota,

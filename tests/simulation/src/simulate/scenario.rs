@@ -224,7 +224,6 @@ impl Cluster {
             load.view_reader(&nodes, self.outcome.seed, |_| None).await;
         }
         self.start_application(&mut load).await?;
-        let mut upgrade = self.start_format_upgrade();
         let retention = self.has(Feature::Retention).then(|| retention::start(self.client()));
         let idle = if self.has(Feature::IdleShards) {
             Some(self.start_idle_shards(self.client()).await?)
@@ -233,13 +232,11 @@ impl Cluster {
         };
         let reuse = self.has(Feature::NameReuse).then(|| reuse::start(self.client()));
         let run_result = self.inject_faults(&load, plan).await;
-        let is_upgraded = upgrade.try_join_next().transpose().expect("the upgrade does not panic").is_some();
-        drop(upgrade);
         let has_commits = load.history().atomic_counts().committed > 0;
         let history = load.stop().await;
         run_result?;
         let counts = history.atomic_counts();
-        if (is_upgraded || !self.has(Feature::FormatUpgrade)) && has_commits && counts.feed_changes == 0 {
+        if has_commits && counts.feed_changes == 0 {
             return Err(format!("the feeds delivered nothing: {counts:?}"));
         }
         heal_until_stable(self, Recovery::PATIENT).await?;
@@ -262,7 +259,7 @@ impl Cluster {
         }
         retained.verify(&self.verify(&history).await?)?;
         self.check_history_files().await?;
-        self.check_format(is_upgraded).await?;
+        self.check_format().await?;
         self.follow_procedures(&history).await
     }
 
@@ -318,7 +315,12 @@ impl Cluster {
         self.may_end[node] = self.disks[node].is_full || self.disks[node].fails_to_flush;
         let error: Arc<OnceLock<String>> = Arc::default();
         self.errors[node] = error.clone();
+        let has_old_log = self.is_bootstrapping && self.has(Feature::FormatUpgrade);
+        let data_dir = self.site.data_dir(node);
         self.processes[node] = kernel::start(self.site.host(node), move || {
+            if has_old_log {
+                format_upgrade::write_format_1_log(&data_dir);
+            }
             if let Err(why) = run_with(program, args) {
                 info!(%why, "node exited");
                 let _ = error.set(why);

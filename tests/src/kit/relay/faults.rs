@@ -4,8 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use headwater_protocol::request::Request as V1;
-use headwater_protocol::v2::{Request, RequestFrame};
+use headwater_protocol::request::Request;
 use tokio::sync::Notify;
 
 use super::Relay;
@@ -23,18 +22,11 @@ pub enum Fault {
     Hold(Trigger),
     /// Like `Hold`, but the client's connection closes at once.
     Strand(Trigger),
-    /// The node appears to support only protocol version 3, and disconnects at a newer request.
-    Protocol3,
-    /// The same for protocol version 1.
-    OldProtocol,
 }
 
 /// Selects the requests that write.
 pub fn is_write(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Commit { .. } | Request::WriteShard { .. } | Request::V1(V1::CompareAndSet { .. })
-    )
+    matches!(request, Request::Commit { .. } | Request::WriteShard { .. } | Request::CompareAndSet { .. })
 }
 
 #[derive(Default)]
@@ -54,14 +46,9 @@ pub struct FaultyRelay {
 impl FaultyRelay {
     /// Relays clients to `node`.
     pub async fn start(node: &str, fault: Fault) -> FaultyRelay {
-        let version = match fault {
-            Fault::OldProtocol => Some(1),
-            Fault::Protocol3 => Some(3),
-            Fault::LoseResponse(_) | Fault::Hold(_) | Fault::Strand(_) => None,
-        };
         let progress = Arc::<Progress>::default();
         let shared = progress.clone();
-        let relay = Relay::with_hook(node, version, move |held| pass(held, fault, shared.clone())).await;
+        let relay = Relay::with_hook(node, move |held| pass(held, fault, shared.clone())).await;
         FaultyRelay { relay, progress }
     }
 
@@ -83,21 +70,13 @@ impl FaultyRelay {
 }
 
 async fn pass(held: HeldRequest, fault: Fault, progress: Arc<Progress>) -> io::Result<()> {
-    let is_hit = match fault {
-        Fault::LoseResponse(trigger) | Fault::Hold(trigger) | Fault::Strand(trigger) => {
-            trigger(&held.request) && !progress.is_triggered.swap(true, Ordering::Relaxed)
-        }
-        Fault::OldProtocol => {
-            RequestFrame::is_new(held.kind()) || matches!(held.request, Request::WithMeta(_))
-        }
-        Fault::Protocol3 => (20..64).contains(&held.kind()),
-    };
+    let (Fault::LoseResponse(trigger) | Fault::Hold(trigger) | Fault::Strand(trigger)) = fault;
+    let is_hit = trigger(&held.request) && !progress.is_triggered.swap(true, Ordering::Relaxed);
     if !is_hit {
         return held.respond(&held.execute().await?).await;
     }
     progress.held.notify_one();
     match fault {
-        Fault::OldProtocol | Fault::Protocol3 => return Err(io::ErrorKind::Unsupported.into()),
         Fault::LoseResponse(_) => {
             held.execute().await?;
             return Err(io::ErrorKind::ConnectionAborted.into());

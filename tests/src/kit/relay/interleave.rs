@@ -3,7 +3,7 @@
 use std::io;
 
 use headwater_protocol::Error;
-use headwater_protocol::v2::Request;
+use headwater_protocol::request::Request;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Relay;
@@ -39,7 +39,7 @@ pub async fn interleave_with_meta<T>(
     mut before: impl AsyncFnMut(Request) -> Action,
 ) -> T {
     let (to_test, mut requests) = mpsc::unbounded_channel();
-    let relay = Relay::with_hook(node, None, move |held| pass(held, to_test.clone())).await;
+    let relay = Relay::with_hook(node, move |held| pass(held, to_test.clone())).await;
     let mut client = std::pin::pin!(client(relay.address()));
     loop {
         tokio::select! {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Buf;
 use headwater_protocol::Error;
 use headwater_protocol::frame::Outgoing;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::v2::{Request, RequestFrame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -74,27 +74,24 @@ impl HeldRequest {
 }
 
 impl Relay {
-    /// Calls `hook` for each request to `node`. If the hook fails, both sides are disconnected. `version` lowers the
-    /// protocol version that the node negotiates.
+    /// Calls `hook` for each request to `node`. If the hook fails, both sides are disconnected.
     pub async fn with_hook<F>(
         node: &str,
-        version: Option<u8>,
         hook: impl Fn(HeldRequest) -> F + Clone + Send + Sync + 'static,
     ) -> Relay
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
-        Relay::start(node, move |client, node| carry(client, node, version, hook.clone())).await
+        Relay::start(node, move |client, node| carry(client, node, hook.clone())).await
     }
 }
 
 async fn carry<F: Future<Output = io::Result<()>>>(
     mut client: TcpStream,
     mut node: TcpStream,
-    version: Option<u8>,
     hook: impl Fn(HeldRequest) -> F,
 ) -> io::Result<()> {
-    pass_preambles(&mut client, &mut node, version).await?;
+    pass_preambles(&mut client, &mut node).await?;
     let (mut from_client, to_client) = client.into_split();
     let (mut from_node, to_node) = node.into_split();
     let link =

@@ -43,12 +43,12 @@ async fn times_recover_after_one_wrong_reading() {
         let (cluster, host, mut writer) = start_on_faulty_host(dir.path()).await;
         let (archive, rw) = (dir.path().join("archive"), &cluster.rw);
         let before = mark(&mut writer).await;
-        assert_eq!(rw.report().await.health.unwrap().clock_jump, None);
+        assert_eq!(rw.status().await.health.clock_jump, None);
         host.set_clock_off_by(offset);
         writer.write(1).await;
         host.set_clock_off_by(0);
         let after = mark(&mut writer).await;
-        assert!(rw.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::ClockJumped));
+        assert!(rw.status().await.problems().iter().any(|problem| problem.kind == ProblemKind::ClockJumped));
         rw.logged("the wall clock jumped").await;
         write_checkpoints(&mut writer, rw, &archive, 1).await;
         let later = mark(&mut writer).await;
@@ -83,7 +83,7 @@ async fn a_checkpoint_with_a_wrong_time_misleads_neither_restore_nor_prune() {
         host.set_clock_off_by(0);
         cluster.rw.start().await;
         // A later time after a restart is only downtime.
-        assert_eq!(cluster.rw.report().await.health.unwrap().clock_jump.is_some(), offset > 0);
+        assert_eq!(cluster.rw.status().await.health.clock_jump.is_some(), offset > 0);
         writer.client = cluster.rw.client(PATIENCE).await;
         let after = mark(&mut writer).await;
         cluster.rw.until_archived(writer.end).await;

@@ -47,9 +47,7 @@ async fn f21_a_restore_has_the_mode_of_its_point() {
     let mut rw = Node::rw(dir.path(), "restored");
     restore_for(&rw, &archive, &[], 0).await;
     // Version 0.1.2 reads this pin but not the restored mode, and so would pin `local`.
-    assert!(
-        !DataDir::open(&rw.data_dir()).unwrap().members_with_formats().unwrap().annotations.commit_pinned
-    );
+    assert!(!DataDir::open(&rw.data_dir()).unwrap().member_list().unwrap().annotations.commit_pinned);
     rw.set("commit", "local").start().await;
     assert_eq!(rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
 }

@@ -27,7 +27,7 @@ async fn a_missing_directory_is_reported_and_never_created() {
     for node in [never_mounted, unmounted] {
         let lsn = append(&node).await;
         node.logged("cannot archive the log").await;
-        let report = node.until_report("it lags", |report| report.archive.as_ref().unwrap().lag_ms > 0).await;
+        let report = node.until("it lags", |report| report.archive.as_ref().unwrap().lag_ms > 0).await;
         assert!(report.positions.archived < Some(lsn));
         assert!(report.archive.unwrap().error.unwrap().contains("no such directory"));
     }

@@ -45,7 +45,7 @@ async fn a_gap_is_reported_after_a_restart_during_an_outage() {
     writer.write(1).await;
     let (rw, first) = (&cluster.rw, writer.end.get());
     writer.write_slowly_while("the RW deletes this epoch's log", || starts(rw, "wal")[0] <= first).await;
-    rw.until_report("it reports the gap", |report| report.archive.as_ref().unwrap().has_gap).await;
+    rw.until("it reports the gap", |report| report.archive.as_ref().unwrap().has_gap).await;
     rw.logged("the archive has a gap").await;
 }
 

@@ -72,8 +72,7 @@ async fn an_abandoned_epoch_is_not_mistaken_for_the_history() {
 
     // The original RW does not know of the higher epoch, which a restore would follow.
     cluster.rw.start().await;
-    let report =
-        cluster.rw.until_report("it archives", |report| report.positions.archived > Some(writer.end)).await;
+    let report = cluster.rw.until("it archives", |report| report.positions.archived > Some(writer.end)).await;
     assert!(report.archive.unwrap().error.unwrap().contains("a different history"));
     cluster.rw.kill();
     assert_eq!(prune(&archive, &["--keep", "1h"]).await.0, 1);
@@ -184,5 +183,5 @@ async fn an_idle_rw_replaces_expired_and_truncated_objects() {
     assert!(restored(dir.path(), "to", &[]).await.1 == writer.state);
     let is_healthy =
         |archive: &ArchiveStatus| !archive.has_gap && archive.error.is_none() && archive.lag_ms == 0;
-    cluster.rw.until_report("it is healthy", |report| report.archive.as_ref().is_some_and(is_healthy)).await;
+    cluster.rw.until("it is healthy", |report| report.archive.as_ref().is_some_and(is_healthy)).await;
 }

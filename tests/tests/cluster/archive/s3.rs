@@ -107,7 +107,7 @@ async fn x4_erased_entries_leave_a_bucket_of_offloaded_files() {
     use_archive(&mut cluster.rw, ARCHIVE, server.address());
     cluster.rw.set("offload-above", "0").start().await;
     crate::fixtures::erase::write_and_remove(&cluster).await;
-    cluster.rw.until_report("it offloads", |report| report.history.as_ref().unwrap().files == 0).await;
+    cluster.rw.until("it offloads", |report| report.history.as_ref().unwrap().files == 0).await;
     succeed(&server, &["--nodes", cluster.rw.address(), "erase"]).await;
     succeed(&server, &["archive", "prune", ARCHIVE, "--keep", "0s"]).await;
     let mut restored = Node::rw(cluster.dir.path(), "restored");

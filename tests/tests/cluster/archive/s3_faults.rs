@@ -1,6 +1,6 @@
 //! Buckets that are slow, locked or partly unreadable.
 
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_tests::kit::{NodeExt, S3Fault, S3Proxy, cli};
 use headwater_tests::s3::S3;
 use tempfile::TempDir;
@@ -26,7 +26,7 @@ async fn write_two_checkpoints(rw: &Node) {
     }
 }
 
-fn error(report: &NodeReport) -> &str {
+fn error(report: &NodeStatus) -> &str {
     report.archive.as_ref().unwrap().error.as_deref().unwrap_or_default()
 }
 
@@ -76,12 +76,12 @@ async fn unreadable_objects_are_reported_and_logged_once() {
         proxy.inject(move |request| {
             (request.starts_with("GET") && request.contains(&cold)).then_some(S3Fault::Status(403))
         });
-        let first = rw.until_report("it names the object", |report| error(report).contains(name)).await;
-        let second = rw.until_report("it fails again", |report| error(report) != error(&first)).await;
+        let first = rw.until("it names the object", |report| error(report).contains(name)).await;
+        let second = rw.until("it fails again", |report| error(report) != error(&first)).await;
         assert!(error(&second).contains(name));
         append_and_archive(&rw, &[1]).await;
         proxy.inject(|_| None);
-        rw.until_report("it is healthy", |report| error(report).is_empty()).await;
+        rw.until("it is healthy", |report| error(report).is_empty()).await;
         let count = |text| rw.log().matches(text).count();
         eventually("it logs that", || async {
             (count("the archive has recovered") == warnings).then_some(())

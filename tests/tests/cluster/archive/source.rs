@@ -42,7 +42,7 @@ async fn is_kept_out(extension: &str, size: usize, offset: isize, logged: &str) 
     let (_, end) = client.append(&shard, "last".into()).await.unwrap();
     rw.logged("checkpoint archived").await;
     rw.until_archived(end).await;
-    rw.until_report("the gap is closed", |report| !report.archive.as_ref().unwrap().has_gap).await;
+    rw.until("the gap is closed", |report| !report.archive.as_ref().unwrap().has_gap).await;
 
     let (_, report) = verify(&archive).await;
     assert!(!report["problems"].to_string().contains("corrupt"), "{report}");

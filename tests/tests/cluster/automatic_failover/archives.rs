@@ -46,10 +46,8 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
     let mut copy = Node::rw(dir.path(), "copy");
     cli("restore").arg(&archive).arg("--to").arg(copy.data_dir()).run().await.expect_code(0);
     copy.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).start().await;
-    let problem =
-        |report: &headwater_protocol::status::NodeReport| report.health.as_ref()?.etcd_error.clone();
-    copy.until_report("it explains", |report| problem(report).is_some_and(|why| why.contains("another id")))
-        .await;
+    let problem = |report: &headwater_protocol::status::NodeStatus| report.health.etcd_error.clone();
+    copy.until("it explains", |report| problem(report).is_some_and(|why| why.contains("another id"))).await;
 
     for node in [&mut original.ros[0], &mut original.rw] {
         node.terminate();
@@ -57,7 +55,7 @@ async fn a_restored_copy_leaves_the_originals_key_alone_and_can_replace_it() {
     }
     copy.until("it serves", |status| status.role == Role::Rw).await;
     assert!(etcd.connect().await.get("/headwater/headwater/rw", None).await.unwrap().kvs().is_empty());
-    copy.until_report("the original is gone", |report| problem(report).is_none()).await;
+    copy.until("the original is gone", |report| problem(report).is_none()).await;
     // This RO can find its RW only through etcd.
     let mut ro = Node::ro(dir.path(), "ro", &format!("127.0.0.1:{}", free_port()), "tcp");
     ro.set("etcd", etcd.endpoint()).set("etcd-ttl", SHORT_TTL).start().await;

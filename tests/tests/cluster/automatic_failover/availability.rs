@@ -161,7 +161,7 @@ async fn f14_an_ro_without_a_lease_reports_whether_it_finds_the_rw_serving() {
     cluster.ros[0].kill();
     cluster.ros[0].spawn();
     let reports = async |ro: &Node, epoch: Option<Epoch>| {
-        let report = ro.open(PATIENCE).await.ok()?.report(PATIENCE).await.ok()?;
+        let report = ro.open(PATIENCE).await.ok()?.status(PATIENCE).await.ok()?;
         (NodeView::of(ro.address(), &report).reached_epoch == epoch).then_some(())
     };
     eventually("the RO finds the RW serving", async || reports(&cluster.ros[0], Some(FIRST)).await).await;

@@ -51,7 +51,7 @@ async fn credentials_are_used_and_never_shown() {
     drop(etcd);
     cluster.rw.start().await;
     cluster.rw.logged("etcd endpoint unavailable").await;
-    let shown = format!("{} {} {:?}", ro.log(), cluster.rw.log(), cluster.rw.report().await);
+    let shown = format!("{} {} {:?}", ro.log(), cluster.rw.log(), cluster.rw.status().await);
     assert!(!shown.contains("sesame"), "{shown}");
 }
 

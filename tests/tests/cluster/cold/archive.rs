@@ -158,7 +158,7 @@ pub(super) async fn archived(rw: &Node) -> Lsn {
 }
 
 async fn until_archive(rw: &Node, what: &str, condition: impl Fn(&ArchiveStatus) -> bool) {
-    rw.until_report(what, |report| report.archive.as_ref().is_some_and(&condition)).await;
+    rw.until(what, |report| report.archive.as_ref().is_some_and(&condition)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

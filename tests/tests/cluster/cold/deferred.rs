@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::future::join_all;
 use headwater_client::Outcome;
+use headwater_protocol::Error;
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES};
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Error, v2};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::kit::{NodeExt, seqno, shard as name};
 use headwater_tests::promotion::hand_over;
@@ -55,14 +55,14 @@ impl Write {
     async fn start(self, rw: &Node, deadline: Duration) -> Pending {
         let (shard, data) = (name(self.shard), self.data());
         let request = if self.is_commit {
-            v2::Request::Commit { commit: Commit::new().append(&shard, data), mode: None }
+            Request::Commit { commit: Commit::new().append(&shard, data), mode: None }
         } else {
             Request::CompareAndSet { shard, expected: None, data, commit: None }.into()
         };
         let (mut stream, mut bytes) = (TcpStream::connect(rw.address()).await.unwrap(), BytesMut::new());
         stream.write_all(&frame::opening(CLIENT)).await.unwrap();
         stream.read_exact(&mut [0; OPENING_BYTES]).await.unwrap();
-        v2::RequestFrame::new(1, deadline.as_millis() as u32, request).encode(&mut bytes);
+        RequestFrame::new(1, deadline.as_millis() as u32, request).encode(&mut bytes);
         stream.write_all(&bytes).await.unwrap();
         tokio::spawn(receive(stream))
     }
@@ -74,10 +74,9 @@ async fn receive(mut stream: TcpStream) -> Result<(), Error> {
         let read = tokio::time::timeout(PATIENCE, stream.read_buf(&mut bytes)).await.unwrap().unwrap();
         assert!(read > 0, "the node closed the connection without a response");
         let Some(frame) = frame::split(&mut bytes, usize::MAX).unwrap() else { continue };
-        return match v2::Response::decode(frame.kind, frame.body).unwrap() {
-            v2::Response::Commit(Outcome::Committed { .. })
-            | v2::Response::V1(Response::Committed { .. }) => Ok(()),
-            v2::Response::V1(Response::Error(error)) => Err(error),
+        return match Response::decode(frame.kind, frame.body).unwrap() {
+            Response::Commit(Outcome::Committed { .. }) | Response::Committed { .. } => Ok(()),
+            Response::Error(error) => Err(error),
             other => panic!("{other:?}"),
         };
     }

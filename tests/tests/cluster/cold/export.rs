@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use headwater_client::{Options, PrefixCursor, PrefixEvent, ReadFrom};
 use headwater_protocol::request::Request::Scan;
-use headwater_protocol::v2::Request;
 use headwater_protocol::{Error, Lsn};
 use headwater_tests::cluster::connect;
 use headwater_tests::kit::{
@@ -39,7 +38,7 @@ async fn an_export_under_writes_is_a_snapshot_and_imports_into_little_memory() {
     let lsn = committed(&source.unrecorded_client().await, cuts).await;
     let mut end = 200;
     let write = async |request| {
-        if let Request::V1(Scan { .. }) = request {
+        if let Scan { .. } = request {
             fill(&source, end..end + 30).await;
             end += 30;
         }
@@ -95,7 +94,7 @@ async fn an_export_from_a_slow_disk_reads_smaller_pages() {
     let cluster = Cluster::start(&TINY, &[]).await;
     fill(&cluster, 0..60).await;
     let slow_disk = async |request| match request {
-        Request::V1(Scan { bytes_max, .. }) if bytes_max > 32 << 10 => {
+        Scan { bytes_max, .. } if bytes_max > 32 << 10 => {
             Action::Refuse(Error::ReplicaBehind { applied: Lsn::ZERO, why: "timed out".into() })
         }
         _ => Action::Forward,

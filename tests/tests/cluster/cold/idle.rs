@@ -84,7 +84,7 @@ async fn h11_idle_shards_are_served_after_a_crash_a_join_a_restore_and_retention
     assert_streams(&restored, 0..2).await;
 
     cluster.crash_rw().await;
-    let before = cluster.rw.report().await.entries;
+    let before = cluster.rw.status().await.entries;
     cluster
         .unrecorded_client()
         .await
@@ -165,7 +165,7 @@ async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deleti
         }
         assert!(shards < 1000, "the quota does not hold");
     };
-    assert!(error.is_memory_quota() && shards > 600, "{error} after {shards}");
+    assert!(matches!(error, Error::MemoryQuota(_)) && shards > 600, "{error} after {shards}");
     assert_streams(&cluster.rw, 0..1).await;
     committed(
         &cluster.unrecorded_client().await,
@@ -177,18 +177,9 @@ async fn a_quota_full_of_idle_shards_rejects_appends_and_serves_reads_and_deleti
 
 #[tokio::test(flavor = "multi_thread")]
 async fn h11_a_quota_full_of_heads_has_room_after_the_upgrade_to_format_4() {
-    let mut cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
-    cluster.rw.kill();
-    cluster.rw.unset("log-format-max").start().await;
-    let rw = cluster.rw.direct().await;
-    let mut count = 0;
-    while append(&rw, stream(count).as_str(), 0).await.is_ok() {
-        count += 1;
-        assert!(count < STREAMS, "the quota does not limit the heads");
-    }
-    // By now the periodic census has counted the full quota. The upgrade does not change its usage.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    assert_eq!(cluster.rw.cli("upgrade-format").json().await.0, 0);
+    let count = 190;
+    let heads = (0..count).map(stream).map(|shard| (shard.clone(), data(shard.as_str(), 0)));
+    let cluster = Cluster::start_from_old_log(&[TINY[0]], &[], 3, heads).await;
     eventually("heads are evicted", async || {
         (cluster.rw.history_status().await.idle_shards > 0).then_some(())
     })

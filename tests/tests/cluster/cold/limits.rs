@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use headwater_client::{Cas, ClientError};
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
-use headwater_tests::kit::{ClusterExt, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::{NodeExt, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::history::{HungFile, TINY, assert_entries, assert_serves, data, fill};
@@ -115,7 +115,10 @@ async fn h6_an_rw_that_cannot_write_history_says_why_and_resumes() {
         }
         assert!(next < 1000, "the quota does not hold");
     };
-    assert!(error.is_memory_quota() && error.to_string().contains("cannot move to disk"), "{error}");
+    assert!(
+        matches!(error, Error::MemoryQuota(_)) && error.to_string().contains("cannot move to disk"),
+        "{error}"
+    );
     assert!(cluster.rw.history_status().await.error.is_some());
     fs::remove_file(link).unwrap();
     eventually("it evicts", async || cluster.rw.history_status().await.error.is_none().then_some(())).await;
@@ -135,33 +138,8 @@ async fn h6_an_ro_that_cannot_write_history_pauses_and_catches_up() {
     let (ro, link) = (&cluster.ros[0], block_history(&cluster.ros[0]));
     fill(&cluster, 0..400).await;
     let report =
-        ro.until_report("it is full", |report| report.memory.as_ref().unwrap().used_bytes > 384 << 10).await;
+        ro.until("it is full", |report| report.memory.as_ref().unwrap().used_bytes > 384 << 10).await;
     assert!(report.memory.unwrap().used_bytes < 420 << 10);
     fs::remove_file(link).unwrap();
     assert_serves(ro, 0..400).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn in_log_format_3_heads_stay_in_memory_and_can_exhaust_the_quota() {
-    let cluster = Cluster::start(&[TINY[0], ("log-format-max", "3")], &[]).await;
-    fill(&cluster, 0..100).await;
-    let rw = cluster.rw.direct().await;
-    let mut shards = 0;
-    let error = loop {
-        match append(&rw, &shards.to_string(), 0).await {
-            Ok(()) => shards += 1,
-            Err(error) => break error,
-        }
-        assert!(shards < 1000, "the quota does not hold");
-    };
-    assert!(error.is_memory_quota() && shards > 150, "{error} after {shards}");
-    assert_eq!(rw.head(&name("0"), Strong, PATIENCE).await.unwrap().entry.unwrap().data, data("0", 0));
-    assert_eq!(cluster.rw.history_status().await.read_bytes, 0);
-    committed(
-        &cluster.unrecorded_client().await,
-        (0..100).fold(Commit::new(), |commit, shard| commit.delete(&name(&shard.to_string()))),
-    )
-    .await;
-    fill(&cluster, 100..300).await;
-    assert_serves(&cluster.rw, 0..300).await;
 }

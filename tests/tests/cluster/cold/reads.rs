@@ -3,12 +3,11 @@
 use headwater_client::ClientError;
 use headwater_protocol::Error;
 use headwater_tests::cluster::eventually;
-use headwater_tests::kit::flags::FORMAT_2;
 use headwater_tests::kit::{ClusterExt, NodeExt, seqno, shard as name};
 
 use super::*;
 use crate::fixtures::history::{
-    SHARDS, TINY, assert_entries, assert_serves, corrupt_first_file, data, files, fill,
+    SHARDS, TINY, assert_entries, assert_serves, corrupt_first_file, data, entries_below, files, fill,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,7 +17,7 @@ async fn ten_times_the_quota_is_served_by_every_node_and_after_a_crash() {
         fill(&cluster, end - 600..end).await;
         for node in cluster.nodes() {
             assert_serves(node, 0..end).await;
-            let report = node.report().await;
+            let report = node.status().await;
             assert_eq!(report.entries, 4 * end);
             assert!(report.history.as_ref().unwrap().entries > 4 * end - 400, "{:?}", report.history);
             assert!(!report.memory.unwrap().exhausted);
@@ -129,12 +128,8 @@ async fn an_embedded_replica_copies_evicted_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_of_an_older_format_are_evicted_after_the_upgrade() {
-    let mut cluster = Cluster::start(&[("evict-above", "64KiB"), FORMAT_2], &[]).await;
-    fill(&cluster, 0..200).await;
-    cluster.rw.kill();
-    assert!(files(&cluster.rw).is_empty());
-    cluster.rw.unset("log-format-max").start().await;
-    assert_eq!(cluster.rw.cli("upgrade-format").json().await.0, 0);
+    let mut cluster =
+        Cluster::start_from_old_log(&[("evict-above", "64KiB")], &[], 1, entries_below(200)).await;
     fill(&cluster, 200..300).await;
     eventually("they are evicted", async || (cluster.rw.history_status().await.entries > 1000).then_some(()))
         .await;

@@ -94,7 +94,7 @@ async fn h5_a_lagging_ro_keeps_its_own_files_even_if_it_crashes_in_the_adoption(
     }
     fill(&cluster, 0..200).await;
     for ro in &mut ros {
-        ro.until_report("it has a file", |report| report.history.as_ref().unwrap().files > 0).await;
+        ro.until("it has a file", |report| report.history.as_ref().unwrap().files > 0).await;
         ro.kill();
     }
     fill(&cluster, 200..400).await;

@@ -36,7 +36,7 @@ async fn join(cluster: &Cluster, backup: &Backup, configure: impl FnOnce(&mut No
 }
 
 async fn until(node: &Node, what: &str, condition: impl Fn(&HistoryStatus) -> bool) -> HistoryStatus {
-    node.until_report(what, |report| report.history.as_ref().is_some_and(&condition)).await.history.unwrap()
+    node.until(what, |report| report.history.as_ref().is_some_and(&condition)).await.history.unwrap()
 }
 
 async fn until_error(node: &Node, text: &str) -> HistoryStatus {

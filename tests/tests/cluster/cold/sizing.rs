@@ -52,7 +52,7 @@ async fn a_node_of_the_computed_size_holds_the_shards_and_keeps_the_active_heads
         (cluster.rw.history_status().await.read_bytes == before).then_some(())
     })
     .await;
-    let report = cluster.rw.report().await;
+    let report = cluster.rw.status().await;
     assert!((idle..=memory).contains(&report.memory.unwrap().used_bytes));
     let files = report.history.unwrap().disk_bytes;
     assert!((history_bytes * 3 / 4..=history_bytes).contains(&files), "{files} of {history_bytes}");

@@ -71,8 +71,8 @@ async fn append_all(rw: &Node, prefix: &str, mut bytes: u64) {
 async fn until_compacted(rw: &Node) {
     eventually("the space of the removed entries is freed", async || {
         append_until_refused(rw, "new/", DISK_BYTES).await;
-        let report = rw.report().await;
-        (report.history.unwrap().disk_bytes < report.status.data_bytes / 100 * 106).then_some(())
+        let report = rw.status().await;
+        (report.history.unwrap().disk_bytes < report.data_bytes / 100 * 106).then_some(())
     })
     .await;
 }

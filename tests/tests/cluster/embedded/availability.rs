@@ -21,7 +21,7 @@ async fn a_background_replica_reads_from_nodes_until_it_can_attach() {
     cluster.rw.start().await;
     until_local(&by_ro, &writer).await;
     until_local(&by_rw, &writer).await;
-    cluster.rw.until_report("the dropped one stays away", |report| listed(report).len() == 2).await;
+    cluster.rw.until("the dropped one stays away", |report| listed(report).len() == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

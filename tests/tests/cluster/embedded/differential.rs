@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use fastrand::Rng;
-use headwater_client::ClientError;
 use headwater_protocol::limits::{HEADS_MAX, SHARD_NAME_BYTES_MAX};
 use headwater_tests::kit::shard;
 
@@ -30,7 +29,7 @@ async fn write(rw: &Client, rng: &mut Rng) {
         _ => rw.append(name, data).await.map(drop),
     };
     if let Err(error) = result {
-        assert!(matches!(&error, ClientError::Refused(error) if error.is_shard_deleted()), "{error}");
+        assert!(error.is_shard_deleted(), "{error}");
     }
 }
 

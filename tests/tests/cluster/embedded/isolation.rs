@@ -7,7 +7,6 @@ use std::os::unix::net::{SocketAddr, UnixStream};
 
 use headwater_attach::{Attached, attach_to_rw};
 use headwater_client::{ClientError, CommitMode};
-use headwater_protocol::formats::{Formats, WithFormats};
 use headwater_protocol::frame::REPLICATION;
 use headwater_protocol::regions::{BELL_WORDS, log, progress, region};
 use headwater_protocol::replication::{Attach, ReplicationPosition, ToRo, ToRw, Transport, receive, send};
@@ -22,7 +21,7 @@ use crate::fixtures::embedded::{assert_local, over, peer, start};
 use crate::fixtures::read_leases::grants;
 
 fn attach(peer: &Peer, transport: Choice) -> Attached {
-    attach_to_rw(peer, ReplicationPosition::default(), transport, None, None).unwrap().value
+    attach_to_rw(peer, ReplicationPosition::default(), None, transport, None, None).unwrap()
 }
 
 /// Starts a handshake, and returns the RW's first message.
@@ -30,7 +29,7 @@ fn hello(Peer { rw, hello, identity, .. }: &Peer) -> (Wire, ToRo) {
     let stream = TcpStream::connect(rw).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let mut wire = headwater_security::negotiate_blocking(stream, rw, REPLICATION, identity).unwrap();
-    send(&mut wire, &WithFormats::new(ToRw::Hello(hello.clone()), Formats::own(hello.node))).unwrap();
+    send(&mut wire, &ToRw::Hello(hello.clone())).unwrap();
     let response = receive(&mut wire).unwrap();
     (wire, response)
 }
@@ -59,7 +58,7 @@ async fn m1_it_is_no_member_even_with_a_members_id() {
     peer.hello.keeps_log = true;
     let attached = attach(&peer, Choice::Tcp);
     report(&attached, &[u64::MAX; progress::PROGRESS_WORDS]);
-    let report = cluster.rw.until_report("both attach", |rw| listed(rw).len() + rw.replicas.len() == 2).await;
+    let report = cluster.rw.until("both attach", |rw| listed(rw).len() + rw.replicas.len() == 2).await;
     let written =
         replicated.with_deadline(Duration::from_secs(1)).append(&shard("s"), "without".into()).await;
     assert!(matches!(written, Err(ClientError::Refused(Error::Unknown(_)) | ClientError::Timeout { .. })));
@@ -93,6 +92,7 @@ async fn m1_absurd_positions_do_not_affect_the_rw() {
         let error = attach_to_rw(
             &peer,
             ReplicationPosition { applied: last, received: last },
+            None,
             Choice::Tcp,
             None,
             None,
@@ -112,7 +112,7 @@ async fn m2_a_silent_replica_is_disconnected() {
     let cluster = Cluster::start(&[("lease", "200ms")], &[]).await;
     let attached = attach(&peer(&cluster.rw).await, Choice::Shm);
     eventually("the RW closes the link", async || attached.link.closed().then_some(())).await;
-    cluster.rw.until_report("it is no longer listed", |report| listed(report).is_empty()).await;
+    cluster.rw.until("it is no longer listed", |report| listed(report).is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,8 +123,13 @@ async fn shm_needs_the_token_and_a_ring_buffer_of_the_rws_size() {
         let (ref mut wire, ToRo::Welcome(welcome)) = hello(&peer) else { panic!("expected a welcome") };
         let address = SocketAddr::from_abstract_name(welcome.shm_socket.unwrap()).unwrap();
         let mut socket = UnixStream::connect_addr(&address).unwrap();
-        let attach =
-            Attach { stand: ReplicationPosition::default(), transport: Transport::Shm, why: String::new() };
+        let attach = Attach {
+            stand: ReplicationPosition::default(),
+            transport: Transport::Shm,
+            why: String::new(),
+            last_write: None,
+            link: None,
+        };
         send(wire, &ToRw::Attach(attach)).unwrap();
         let ToRo::Attached { token, .. } = receive(wire).unwrap() else { panic!("expected a token") };
         socket.write_all(if has_token { token.as_bytes() } else { &[0; 16] }).unwrap();
@@ -164,7 +169,7 @@ async fn concurrent_handshakes_get_half_of_the_memory_for_clients() {
     let mut rw = Node::rw(dir.path(), "rw");
     rw.limit_memory("rw-node", 'd', 256);
     rw.set("session-threads", 1).start().await;
-    let (peer, budget) = (peer(&rw).await, rw.report().await.memory.unwrap().client_budget_bytes);
+    let (peer, budget) = (peer(&rw).await, rw.status().await.memory.unwrap().client_budget_bytes);
     let handshakes = Vec::from_iter((0..=budget >> 21).map(|_| hello(&peer)));
     let ((_, last), admitted) = handshakes.split_last().unwrap();
     assert!(admitted.iter().all(|(_, response)| matches!(response, ToRo::Welcome(_))));

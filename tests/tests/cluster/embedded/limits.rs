@@ -44,8 +44,8 @@ async fn open_fails_if_the_rw_commits_but_grants_no_lease() {
     let mut cluster = Cluster::start(&[("commit", "received 1")], &["tcp"]).await;
     let writer = cluster.rw.unrecorded_client().await.with_commit(headwater_client::CommitMode::Local);
     cluster.ros[0].kill();
-    let is_expired = |rw: &NodeReport| rw.health.as_ref().unwrap().quorum_lease_expired;
-    cluster.rw.until_report("its quorum lease expires", is_expired).await;
+    let is_expired = |rw: &NodeStatus| rw.health.quorum_lease_expired;
+    cluster.rw.until("its quorum lease expires", is_expired).await;
     let hasty = Options { deadline: Duration::from_secs(1), ..cluster.rw.options() };
     let opened = tokio::spawn(Replica::open(hasty, over(Choice::Shm)));
     eventually("open returns", async || {

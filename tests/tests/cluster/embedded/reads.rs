@@ -15,14 +15,14 @@ async fn strong_reads_are_local_on_each_transport() {
         fill(&writer).await;
         assert_local(&replica, &writer).await;
         assert_eq!(
-            [&replica.status().transport, &listed(&cluster.rw.report().await)[0].transport],
+            [&replica.status().transport, &listed(&cluster.rw.status().await)[0].transport],
             [name; 2]
         );
         let mut watch = replica.watch_next(&shard("s")).await.unwrap();
         let (seqno, _) = writer.append(&shard("s"), name.into()).await.unwrap();
         assert_eq!(watch.next().await.unwrap().unwrap().seqno, seqno);
         drop(replica);
-        cluster.rw.until_report("the replica has left", |report| listed(report).is_empty()).await;
+        cluster.rw.until("the replica has left", |report| listed(report).is_empty()).await;
     }
 }
 
@@ -48,7 +48,7 @@ async fn m2_a_read_lease_needs_the_rws_setting_and_is_released_on_drop() {
     let replica = open(&cluster.rw, leased).await;
     until(&replica, "it holds a read lease", |status| status.read_lease == ReadLeaseState::Held).await;
     assert_local(&replica, &writer).await;
-    assert!(listed(&cluster.rw.report().await)[0].read_lease);
+    assert!(listed(&cluster.rw.status().await)[0].read_lease);
     cluster.rw.pause();
     replica.head(&shard("s"), Strong).await.unwrap();
     cluster.rw.resume();

@@ -66,7 +66,7 @@ async fn it_follows_a_node_that_joined_after_it_attached() {
     cluster.add_ro("tcp").await;
     // In place of waiting for the replica's own periodic request.
     let client = replica.client().unwrap();
-    eventually("its client knows the RO", async || (client.reports().await.len() == 2).then_some(())).await;
+    eventually("its client knows the RO", async || (client.status().await.len() == 2).then_some(())).await;
     cluster.rw.kill();
     promote(&cluster.client().await, &Promotion { force: true, ..Promotion::default() }).await;
     assert_follow(&[replica], &cluster.ros[0], "promoted").await;

@@ -22,7 +22,7 @@ async fn m2_a_record_is_shipped_before_it_commits() {
         let (_, committed) = writer.append(&shard("s"), "first".into()).await.unwrap();
         let links = Vec::from_iter((0..replicas).map(|_| {
             peer.hello.node = uuid::Uuid::new_v4();
-            attach_to_rw(&peer, ReplicationPosition::default(), Choice::Shm, None, None).unwrap().value
+            attach_to_rw(&peer, ReplicationPosition::default(), None, Choice::Shm, None, None).unwrap()
         }));
         let words = |word: usize| {
             Vec::from_iter(links.iter().map(|link| link.log_region.words()[word].load(Ordering::Acquire)))

@@ -290,7 +290,7 @@ async fn move_with_new_names(flags: &[(&'static str, &str)], ros: usize) {
     append(&moved.rw).await;
     assert_entries(&moved, 10).await;
     for node in moved.nodes() {
-        assert_eq!(node.report().await.write_losses, [], "{flags:?} {ros}");
+        assert_eq!(node.status().await.write_losses, [], "{flags:?} {ros}");
     }
 }
 

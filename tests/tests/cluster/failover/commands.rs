@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use headwater_client::{Promotion, PromotionError};
 use headwater_protocol::Epoch;
 use headwater_protocol::order::{Order, Pledge};
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_tests::cluster::{Cluster, PATIENCE};
 use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::kit::{NodeExt, cli, shard};
@@ -49,10 +49,10 @@ async fn f5_a_second_promotion_fails_during_the_longest_lease() {
     cluster.rw.kill();
     let client = cluster.client().await;
     let to_first = Promotion { to: Some("ro0".into()), ..Promotion::default() };
-    let is_candidate = |report: &NodeReport| report.failover.as_ref().unwrap().candidate;
+    let is_candidate = |report: &NodeStatus| report.failover.candidate;
     tokio::select! {
         result = client.promote(&to_first) => panic!("it did not wait for the leases: {result:?}"),
-        _ = cluster.ros[0].until_report("it is the candidate", is_candidate) => {}
+        _ = cluster.ros[0].until("it is the candidate", is_candidate) => {}
     }
     for force in [false, true] {
         assert_not_promoted(&client, &Promotion { force, ..Promotion::default() }, lost_the_race).await;

@@ -91,9 +91,7 @@ async fn f8_an_ro_keeps_what_the_rw_lost() {
     let ro = &mut cluster.ros[0];
     ro.listen_at(&format!("127.0.0.1:{}", headwater_tests::cluster::free_port()));
     ro.set("advertise", unreachable).start().await;
-    let report = ro
-        .until_report("it reports the rollback", |ro| ro.failover.as_ref().unwrap().rollback_detected)
-        .await;
+    let report = ro.until("it reports the rollback", |ro| ro.failover.rollback_detected).await;
     assert!(report.entries >= 9 && !ro.data_dir().join("diverged-1").exists(), "{report:?}");
 }
 

@@ -84,7 +84,7 @@ async fn election_waits_for_the_intact_node(is_rw_damaged: bool, damage: impl Fn
     lagging.logged(&format!("{WAITING} {} at {}", intact.name(), intact.address())).await;
     assert!(damaged.has_problem(ProblemKind::LogInDoubt).await);
     let reports =
-        [("a".into(), Ok::<_, String>(damaged.report().await)), ("b".into(), Ok(lagging.report().await))];
+        [("a".into(), Ok::<_, String>(damaged.status().await)), ("b".into(), Ok(lagging.status().await))];
     let problems = cluster_problems(&reports);
     let risk =
         problems.iter().find(|problem| problem.kind == ProblemKind::LogInDoubt && problem.address.is_none());
@@ -271,19 +271,17 @@ async fn a_lone_rw_drops_a_flushed_record_only_if_the_operator_accepts_that() {
 /// `cp` can read a running node's segment before a write, and `log.flushed` after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_rw_starts_from_a_copy_that_was_taken_while_it_ran() {
-    for format in ["3", "4"] {
-        let mut cluster = Cluster::start(&[("log-format-max", format)], &[]).await;
-        cluster.history().waive("the copy lacks the last write");
-        write(&cluster.rw, 0..10, BYTES).await;
-        back_up(&cluster);
-        write_a_marked_entry(&cluster.rw).await;
-        cluster.rw.kill();
-        fs::copy(cluster.rw.data_dir().join("log.flushed"), backup(&cluster.rw).join("log.flushed")).unwrap();
-        restore_directory(&cluster.rw);
-        cluster.rw.start().await;
-        cluster.rw.logged("a copy that lacks the last writes").await;
-        assert_recovers(&cluster, FIRST, 10, BYTES).await;
-    }
+    let mut cluster = Cluster::start(&[], &[]).await;
+    cluster.history().waive("the copy lacks the last write");
+    write(&cluster.rw, 0..10, BYTES).await;
+    back_up(&cluster);
+    write_a_marked_entry(&cluster.rw).await;
+    cluster.rw.kill();
+    fs::copy(cluster.rw.data_dir().join("log.flushed"), backup(&cluster.rw).join("log.flushed")).unwrap();
+    restore_directory(&cluster.rw);
+    cluster.rw.start().await;
+    cluster.rw.logged("a copy that lacks the last writes").await;
+    assert_recovers(&cluster, FIRST, 10, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -372,7 +370,7 @@ async fn assert_two_nodes_serve(cluster: &mut Cluster, count: u64) {
     for node in cluster.nodes() {
         let head = node.client(PATIENCE).await.head(&shard("s"), Consistency::Strong).await.unwrap();
         assert_eq!(head.entry.unwrap().seqno.get() + 1, count);
-        assert_eq!(node.report().await.write_losses, []);
+        assert_eq!(node.status().await.write_losses, []);
     }
 }
 
@@ -487,7 +485,7 @@ async fn f17_a_doubt_outlasts_its_evidence_and_ends_when_the_node_has_caught_up(
     ro.start().await;
     assert!(ro.has_problem(ProblemKind::LogInDoubt).await);
     rw.resume();
-    ro.until_report("it has caught up", |ro| ro.failover.as_ref().unwrap().doubt.is_none()).await;
+    ro.until("it has caught up", |ro| ro.failover.doubt.is_none()).await;
     crash([rw, ro]);
     ro.start().await;
     promote(&cluster.client().await, &Promotion::default()).await;
@@ -497,19 +495,22 @@ async fn f17_a_doubt_outlasts_its_evidence_and_ends_when_the_node_has_caught_up(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f17_a_node_without_its_member_list_is_no_quorum() {
-    let mut cluster = start_with(&[("commit", "flushed 1"), ("log-format-max", "3")], None).await;
+    let mut cluster = start_with(&[("commit", "flushed 1")], None).await;
     stop_with_a_lagging_node(&mut cluster).await;
     let [rw, ro, lagging] = three(&mut cluster);
-    for (lost, refusal) in
-        [(&["members"][..], "no promotion quorum"), (&["members", "state.creating"], "member list")]
-    {
-        lagging.kill();
-        lost.iter().for_each(|name| fs::remove_file(lagging.data_dir().join(name)).unwrap());
-        lagging.start().await;
-        let client = lagging.client(PATIENCE).await;
-        assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains(refusal))
-            .await;
+    // Only the separate files of an earlier format can be lost one by one.
+    lagging.kill();
+    let state = fs::read_to_string(lagging.data_dir().join("state-a")).unwrap();
+    let texts: serde_json::Value =
+        serde_json::from_str(state.lines().next().unwrap().split_once(' ').unwrap().1).unwrap();
+    for name in ["state-a", "state-b"] {
+        fs::remove_file(lagging.data_dir().join(name)).unwrap();
     }
+    fs::write(lagging.data_dir().join("commit"), texts["commit"].as_str().unwrap()).unwrap();
+    lagging.start().await;
+    let client = lagging.client(PATIENCE).await;
+    assert_not_promoted(&client, &Promotion::default(), |error| error.to_string().contains("member list"))
+        .await;
     rw.start().await;
     ro.start().await;
     assert_recovers(&cluster, FIRST, 60, BYTES).await;

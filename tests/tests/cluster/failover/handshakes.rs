@@ -4,6 +4,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use headwater_protocol::Epoch;
+use headwater_protocol::formats::Formats;
 use headwater_protocol::frame::REPLICATION;
 use headwater_protocol::regions::{log, region};
 use headwater_protocol::replication::{
@@ -33,6 +34,7 @@ impl Handshake<'_> {
             cluster_id: None,
             keeps_log: true,
             pledged: Epoch::NONE,
+            formats: Formats::own("11111111-1111-4111-8111-111111111111".parse().unwrap()),
         };
         let mut wire = dial(rw, &ToRw::Hello(hello));
         let ToRo::Welcome(welcome) = receive(&mut wire).unwrap() else { panic!("no welcome") };
@@ -40,8 +42,13 @@ impl Handshake<'_> {
     }
 
     fn finish(mut self) -> Arc<dyn Link> {
-        let attach =
-            Attach { stand: ReplicationPosition::default(), transport: Transport::Tcp, why: String::new() };
+        let attach = Attach {
+            stand: ReplicationPosition::default(),
+            transport: Transport::Tcp,
+            why: String::new(),
+            last_write: None,
+            link: None,
+        };
         send(&mut self.wire, &ToRw::Attach(attach)).unwrap();
         let ToRo::Attached { token, .. } = receive(&mut self.wire).unwrap() else { panic!("not attached") };
         let ring = Region::create("ring", log::RING + (self.ring_bytes / 8) as usize).unwrap();
@@ -64,8 +71,8 @@ fn listed_copies(rw: &NodeStatus) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn f3_the_copy_that_attaches_first_is_the_member() {
-    // The scripted ROs send no heartbeats, which a long lease tolerates, and announce no log format.
-    let cluster = Cluster::start(&[("lease", "60s"), ("log-format-max", "1")], &[]).await;
+    // The scripted ROs send no heartbeats, which a long lease tolerates.
+    let cluster = Cluster::start(&[("lease", "60s")], &[]).await;
     let rw = &cluster.rw;
     let (first, second) = (Handshake::begin(rw).await, Handshake::begin(rw).await);
     assert_eq!(listed_copies(&rw.status().await), [&second.address]);

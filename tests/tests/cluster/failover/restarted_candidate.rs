@@ -26,8 +26,8 @@ fn flushed_copy(ro: &Node) -> PathBuf {
 }
 
 impl ControlPlane for CrashBeforePromotion<'_> {
-    async fn survey(&self) -> Vec<NodeView> {
-        self.client.survey().await
+    async fn responses(&self) -> Vec<Result<NodeView, ClientError>> {
+        self.client.responses().await
     }
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {
@@ -71,6 +71,6 @@ async fn f5_an_ro_is_not_promoted_on_a_position_from_before_its_restart() {
     let (report, _) = run_promotion(&plane, &request).await.unwrap();
     assert!(!report.may_have_lost_writes);
     cluster.rw.start().await;
-    cluster.settled(report.promoted.epoch).await;
+    cluster.settled(report.epoch).await;
     assert_entries(&cluster, 10).await;
 }

@@ -21,7 +21,7 @@ async fn scrubbed(node: &Node) -> u64 {
     let called = Instant::now();
     eventually("a pass is complete", async || {
         let waited = called.elapsed();
-        let health = node.report().await.health?;
+        let health = node.status().await.health;
         health
             .scrub_corruptions
             .filter(|_| health.scrubbed_ms_ago.is_some_and(|ms| waited > Duration::from_millis(ms + 1)))

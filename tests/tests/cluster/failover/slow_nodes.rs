@@ -28,8 +28,8 @@ struct BadDisk {
 }
 
 impl ControlPlane for BadDisk {
-    async fn survey(&self) -> Vec<NodeView> {
-        self.client.survey().await
+    async fn responses(&self) -> Vec<Result<NodeView, ClientError>> {
+        self.client.responses().await
     }
 
     async fn view(&self, address: &str, timeout: Duration) -> Result<NodeView, ClientError> {

@@ -82,7 +82,7 @@ async fn o4_consumers_that_do_not_read_delay_no_other_and_later_get_everything()
 async fn o4_a_file_that_hangs_or_is_corrupt_stops_only_the_feeds_that_need_it() {
     let mut cluster = Cluster::start(&[("evict-above", "1MiB"), STATE_ONLY], &[]).await;
     fill(&cluster, 0..300).await;
-    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
+    cluster.rw.until("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
     let client = cluster.unrecorded_client().await;

@@ -66,15 +66,3 @@ async fn a_position_resumes_only_feeds_that_its_prefix_covers() {
         cluster.rw.http().await.get(&request).await.error(400, "invalid-argument");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn positions_of_log_format_3_have_no_prefix_and_stay_valid() {
-    let cluster = Cluster::start(&[API[0], API[1], ("log-format-max", "3")], &[]).await;
-    let client = cluster.unrecorded_client().await;
-    append_to(&client, &["a"]).await;
-    let all = read(&client, "", Beginning).await;
-    assert_eq!(read(&client, "a", Beginning).await[0].1.to_string(), all[0].1.to_string());
-    let (id, _) = cluster.rw.http().await.stream("/feed?prefix=a").await.event("message").await;
-    assert_eq!(id, all[0].1.to_string());
-    assert_eq!(read(&client, "a", After(id.parse().unwrap())).await, []);
-}

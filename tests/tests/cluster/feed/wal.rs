@@ -102,7 +102,7 @@ async fn o5_the_beginning_of_many_shards_is_the_same_from_the_wal_and_the_state(
         };
         committed(&client, (part * 100..part * 100 + 100).fold(Commit::new(), change)).await;
     }
-    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().files > 0).await;
+    cluster.rw.until("it evicts", |report| report.history.as_ref().unwrap().files > 0).await;
     let all = read(&cluster.rw.reader().await, "s/", Beginning).await;
     assert!(all.len() == 375 * 11 && all == read(&ro.reader().await, "s/", Beginning).await, "{}", all.len());
     assert!(read(&cluster.rw.reader().await, "s/", After(all[10].1.clone())).await == all[11..]);

@@ -79,10 +79,10 @@ async fn sessions_are_limited_may_stay_idle_and_leave_room_for_probes() {
     for http in sessions {
         http.stream("/feed").await.event("caught-up").await;
     }
-    let is_released = |report: &headwater_protocol::status::NodeReport| {
+    let is_released = |report: &headwater_protocol::status::NodeStatus| {
         report.memory.as_ref().unwrap().client_bytes < 128 << 10
     };
-    cluster.rw.until_report("the abandoned streams have ended", is_released).await;
+    cluster.rw.until("the abandoned streams have ended", is_released).await;
     Http::at(&address).await.get("/shards").await.ok();
 }
 

@@ -12,8 +12,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p3_an_unknown_outcome_differs_from_a_failure() {
-    // From log format 4 on, the RO would wait for the next RW to resolve the write that is in flight.
-    let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
+    let mut cluster = cluster(&[], 1).await;
     let mut rw = cluster.rw.http().await;
     let mut ro = cluster.ros[0].http().await;
     // There is no second RO, so these fall back to the default mode after their deadlines.
@@ -23,9 +22,9 @@ async fn p3_an_unknown_outcome_differs_from_a_failure() {
     }
     assert_eq!(ro.call("POST /shards/a", "ok").await.ok()["seqno"], 2);
 
-    // The RW dies with a forwarded write in its log.
+    // The RW dies with a forwarded write in its log, and no successor resolves that before its deadline.
     let before = cluster.rw.status().await.positions.flushed;
-    ro.send("POST /shards/a?commit=flushed:2&timeout_ms=60000", "in flight").await;
+    ro.send("POST /shards/a?commit=flushed:2&timeout_ms=3000", "in flight").await;
     cluster.rw.until("it has the write", |status| status.positions.flushed > before).await;
     cluster.rw.kill();
     ro.receive().await.error(504, "unknown");

@@ -66,22 +66,3 @@ async fn p3_a_node_that_cannot_look_a_key_up_does_not_report_a_failure() {
     cluster.rw.start().await;
     assert_eq!(ro.call(&request(60_000), "x").await.ok()["repeated"], true);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn before_log_format_4_a_write_succeeds_and_says_that_its_key_had_no_effect() {
-    let mut cluster = cluster(&[("log-format-max", "3")], 1).await;
-    let write = async |cluster: &Cluster, seqnos: [u64; 2], is_unsupported| {
-        for (node, seqno) in cluster.nodes().zip(seqnos) {
-            let response =
-                node.http().await.call("POST /shards/a?timeout_ms=60000 | Idempotency-Key: k", "x").await;
-            assert_eq!(response.ok()["seqno"], seqno);
-            assert_eq!(response.headers.contains_key("idempotency-key-unsupported"), is_unsupported);
-        }
-    };
-    write(&cluster, [0, 1], true).await;
-    cluster.rw.unset("log-format-max");
-    cluster.crash_rw().await;
-    cluster.all_attached().await;
-    cluster.unrecorded_client().await.upgrade_format().await.unwrap();
-    write(&cluster, [2, 2], false).await;
-}

@@ -39,6 +39,8 @@ fn inline_commands_parse() {
             }
         }
     }
+    // The changelog has the upgrade step.
+    assert!(commands.remove("headwater upgrade-format"));
     assert!(commands.contains("headwater append SHARD DATA"), "{commands:#?}");
 
     let errors = Vec::from_iter(commands.iter().filter_map(|command| {

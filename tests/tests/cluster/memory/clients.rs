@@ -1,7 +1,7 @@
 //! Native clients that pause cannot exhaust a node's memory (C4).
 
 use headwater_protocol::Consistency;
-use headwater_protocol::request::Request;
+use headwater_protocol::request::{Request, RequestFrame};
 use headwater_tests::kit::{NodeExt, shard as name, with_stacks};
 use tokio::net::TcpSocket;
 
@@ -15,7 +15,7 @@ pub(super) async fn paused(node: &Node, request: Request) -> TcpStream {
     socket.set_recv_buffer_size(4096).unwrap();
     let mut stream = socket.connect(node.address().parse().unwrap()).await.unwrap();
     let mut bytes = BytesMut::from(&opening(CLIENT)[..]);
-    v2::RequestFrame::new(1, 60_000, request.into()).encode(&mut bytes);
+    RequestFrame::new(1, 60_000, request.into()).encode(&mut bytes);
     stream.write_all_buf(&mut bytes).await.unwrap();
     stream.read_exact(&mut [0; OPENING_BYTES + 1]).await.unwrap();
     stream

@@ -60,8 +60,7 @@ async fn unfinished_bodies_are_refused_or_shed() {
     last.socket.write_all(&[1]).await.unwrap();
     last.receive().await.error(503, "overloaded");
     drop(paused);
-    rw.until_report("the memory is free", |report| report.memory.as_ref().unwrap().client_bytes < 1 << 20)
-        .await;
+    rw.until("the memory is free", |report| report.memory.as_ref().unwrap().client_bytes < 1 << 20).await;
     assert_eq!(http.call("POST /shards/a", vec![1; ENTRY_BYTES]).await.ok()["seqno"], 0);
 }
 

@@ -1,5 +1,6 @@
 //! An RW at its quota.
 
+use headwater_protocol::request::RequestFrame;
 use headwater_protocol::status::ProblemKind::MemoryFull;
 use headwater_protocol::{Consistency, ErrorKind};
 use headwater_tests::kit::{
@@ -20,7 +21,7 @@ async fn a_full_rw_rejects_appends_and_serves_everything_else() {
     assert!(fill(&rw, "medium", 8 << 10, 100).await < 100 && fill(&rw, "small", 1, 100).await < 100);
 
     let error = commit(&rw, Commit::new().append(&catalog, "drop").append(&oracle, "1")).await.unwrap_err();
-    assert!(error.is_memory_quota() && error.kind() == ErrorKind::Determinate, "{error}");
+    assert!(matches!(error, Error::MemoryQuota(_)) && error.kind() == ErrorKind::Determinate, "{error}");
     for part in ["4.0 MiB of 4.0 MiB", "Truncate or delete", "memory_quota"] {
         assert!(error.to_string().contains(part), "{error}");
     }
@@ -37,7 +38,7 @@ async fn a_full_rw_rejects_appends_and_serves_everything_else() {
     }
     commit(&rw, Commit::new().delete(&table).append(&catalog, vec![0; 1000])).await.unwrap();
     let excuse = Commit::new().truncate(&name("medium"), seqno(1)).append(&catalog, vec![0; LARGE]);
-    assert!(commit(&rw, excuse).await.unwrap_err().is_memory_quota());
+    assert!(matches!(commit(&rw, excuse).await, Err(Error::MemoryQuota(_))));
 
     commit(&rw, Commit::new().delete(&name("large"))).await.unwrap();
     until_cleared(&rw, MemoryFull).await;
@@ -61,7 +62,10 @@ async fn tiny_entries_and_shards_count_with_their_overhead() {
             }
         };
         let (memory, grown) = (memory(&rw).await, rw.memory_bytes() - empty);
-        assert!(error.is_memory_quota() && memory.quota_source.contains("RLIMIT_DATA"), "{error} {memory:?}");
+        assert!(
+            matches!(error, Error::MemoryQuota(_)) && memory.quota_source.contains("RLIMIT_DATA"),
+            "{error} {memory:?}"
+        );
         assert!((memory.quota_bytes / 2..memory.quota_bytes * 3 / 2).contains(&grown), "{grown} {memory:?}");
     }
 }
@@ -77,12 +81,12 @@ async fn concurrent_large_writes_are_rejected_instead_of_aborting() {
         // Each request lacks its last byte until the node has taken all of them off their sockets.
         let mut streams = Vec::new();
         for n in 0..mib / 2 {
-            let request = v2::Request::Commit {
+            let request = Request::Commit {
                 commit: Commit::new().append(&name(&n.to_string()), data.clone()),
                 mode: None,
             };
             let mut bytes = BytesMut::from(&opening(CLIENT)[..]);
-            v2::RequestFrame::new(1, 0, request).encode(&mut bytes);
+            RequestFrame::new(1, 0, request).encode(&mut bytes);
             let mut stream = TcpStream::connect(rw.address()).await.unwrap();
             stream.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
             streams.push((stream, bytes[bytes.len() - 1]));
@@ -96,13 +100,13 @@ async fn concurrent_large_writes_are_rejected_instead_of_aborting() {
                 loop {
                     assert!(stream.read_buf(&mut bytes).await.unwrap() > 0, "the node closed the connection");
                     if let Some(frame) = frame::split(&mut bytes, FRAME_BYTES_MAX).unwrap() {
-                        return v2::Response::decode(frame.kind, frame.body).unwrap();
+                        return Response::decode(frame.kind, frame.body).unwrap();
                     }
                 }
             });
         }
         let responses = writes.join_all().await;
-        let errors = Vec::from_iter(responses.iter().filter_map(v2::Response::error));
+        let errors = Vec::from_iter(responses.iter().filter_map(Response::error));
         assert!(errors.iter().all(|error| matches!(error, Error::Overloaded(_))), "{errors:?}");
         let committed = (responses.len() - errors.len()) as u64;
         assert!(committed > 0 && !errors.is_empty(), "{committed} of {}", responses.len());
@@ -130,7 +134,7 @@ async fn uncommitted_writes_count() {
     }
     for _ in 0..5 {
         let result = writes.join_next().await.unwrap().unwrap();
-        assert!(matches!(&result, Err(ClientError::Refused(error)) if error.is_memory_quota()), "{result:?}");
+        assert!(matches!(&result, Err(error) if error.is_memory_quota()), "{result:?}");
     }
     assert!(memory(&rw).await.used_bytes > 3 * LARGE as u64);
     ro.resume();
@@ -155,7 +159,7 @@ async fn a_fragmented_heap_rejects_appends_instead_of_aborting() {
                 break error;
             }
         };
-        assert!(error.is_memory_quota(), "{error}");
+        assert!(matches!(error, Error::MemoryQuota(_)), "{error}");
         if error.to_string().contains("fragmented") {
             rw.restart().await;
             return commit(&rw, Commit::new().append(&shard, &DATA[..bytes])).await.unwrap();

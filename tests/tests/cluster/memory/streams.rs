@@ -83,8 +83,7 @@ async fn data_displaces_idle_streams_and_the_largest_entry_stays_readable_everyw
         let fits = |memory: &MemoryStatus| {
             memory.client_bytes + BYTES as u64 / 4 * 5 < memory.client_budget_bytes / 4 * 5
         };
-        rw.until_report("the idle connections leave room", |report| report.memory.as_ref().is_some_and(fits))
-            .await;
+        rw.until("the idle connections leave room", |report| report.memory.as_ref().is_some_and(fits)).await;
     };
     has_room().await;
     http.call("POST /shards/quiet", "x").await.ok();

@@ -91,7 +91,7 @@ async fn the_rw_charges_a_link_for_its_six_files() {
     peer.rdma = verbs().rdma;
     let mut attach = || {
         peer.hello.node = uuid::Uuid::new_v4();
-        attach_to_rw(&peer, ReplicationPosition::default(), Choice::Verbs, None, None)
+        attach_to_rw(&peer, ReplicationPosition::default(), None, Choice::Verbs, None, None)
     };
     let files = async || {
         let is_settled = async || threads::named(cluster.rw.pid(), &["attach"]).is_empty().then_some(());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_harness::application::{PROGRAM, until_local};
 use headwater_protocol::Epoch;
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_tests::cluster::{Cluster, Node};
 use headwater_tests::etcd::Etcd;
 use headwater_tests::kit::flags::{Flag, HTTP};
@@ -95,7 +95,7 @@ async fn while_the_network_drops_roce_an_ro_and_an_embedded_replica_use_tcp() {
     let rw = &cluster.rw;
     let ro = &cluster.ros[0];
     let embedded_is_by = |transport: &'static str| {
-        move |report: &NodeReport| {
+        move |report: &NodeStatus| {
             report.embedded.iter().flat_map(|all| &all.replicas).map(|it| &it.transport).eq([transport])
         }
     };
@@ -107,12 +107,12 @@ async fn while_the_network_drops_roce_an_ro_and_an_embedded_replica_use_tcp() {
     assert!(!attach.contains("UDP 4791") && log.find(attach) < log.find("cannot use RDMA"), "{log}");
     assert_serves(&load, ro, &["tcp"]).await;
     until_local(&application, &load).await.unwrap();
-    rw.until_report("the embedded replica is on tcp", embedded_is_by("tcp")).await;
+    rw.until("the embedded replica is on tcp", embedded_is_by("tcp")).await;
     diagnosis.assert_names(UNREACHABLE).await;
 
     drop(fault);
     until_on_verbs(ro).await;
-    rw.until_report("the embedded replica is on verbs", embedded_is_by("verbs")).await;
+    rw.until("the embedded replica is on verbs", embedded_is_by("verbs")).await;
     assert_serves(&load, ro, &["tcp", "verbs"]).await;
     until_local(&application, &load).await.unwrap();
     finish(cluster, load).await;

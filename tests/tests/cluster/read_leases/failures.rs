@@ -64,7 +64,7 @@ impl Remote {
 pub(super) async fn assert_no_stale_read(ro: &Node) {
     let (reader, shard) = (ro.connect().await, shard("s"));
     assert_rejected_as_behind(reader.head(&shard, Strong, Duration::from_millis(200))).await;
-    assert_ne!(ro.report().await.read_lease.unwrap().state, ReadLeaseState::Held);
+    assert_ne!(ro.status().await.read_lease.unwrap().state, ReadLeaseState::Held);
 }
 
 /// L2, L6: the RW sees the link close, while the holder sees only silence and keeps serving.

@@ -24,7 +24,7 @@ async fn a_holder_serves_heads_scans_and_listings_without_a_fetch() {
         let lsn = append_numbered(&cluster.rw, "s", seqno).await;
         assert_reads_without_fetch(holder, "s", lsn).await;
     }
-    assert!((1..=10_000).contains(&holder.report().await.read_lease.unwrap().remaining_ms));
+    assert!((1..=10_000).contains(&holder.status().await.read_lease.unwrap().remaining_ms));
     let grants = grants(&cluster.rw).await;
     let [entry] = &grants.holders[..] else { panic!("{grants:?}") };
     assert_eq!((&*entry.name, &*entry.address), (holder.name(), holder.address()));

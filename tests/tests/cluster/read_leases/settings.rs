@@ -12,7 +12,7 @@ async fn read_leases_are_off_by_default() {
     let cluster = Cluster::start(&[], &["tcp"]).await;
     append_numbered(&cluster.rw, "s", 0).await;
     assert_fetches(&cluster.ros[0], "s", 0).await;
-    let lease = cluster.ros[0].report().await.read_lease.unwrap();
+    let lease = cluster.ros[0].status().await.read_lease.unwrap();
     assert_eq!((lease.state, lease.remaining_ms), (ReadLeaseState::Off, 0));
     let grants = grants(&cluster.rw).await;
     assert_eq!((grants.duration_ms, grants.holders), (100, vec![]));

@@ -1,7 +1,7 @@
 //! With `local`, no outdated node is elected (F22), and lost writes stay in the status (F23).
 
 use etcd_client::{ConnectOptions, Permission};
-use headwater_protocol::status::{ElectionFloor, NodeReport, ProblemKind};
+use headwater_protocol::status::{ElectionFloor, NodeStatus, ProblemKind};
 use headwater_tests::cluster::eventually;
 use headwater_tests::etcd::Etcd;
 use headwater_tests::kit::{NodeExt, until_new_rw};
@@ -22,14 +22,14 @@ async fn f22_an_outdated_ro_that_starts_first_waits_for_a_current_one() {
     cluster.ros[1].start().await;
     cluster.ros[1].logged("ro1 is outdated").await;
     let blocked = async || {
-        let problems = cluster.ros[1].report().await.problems();
+        let problems = cluster.ros[1].status().await.problems();
         problems.into_iter().find(|problem| problem.kind == ProblemKind::FailoverImpossible)
     };
     assert!(blocked().await.unwrap().detail.contains("accept the loss with `headwater promote`"));
     cluster.ros[0].start().await;
     let rw = next_rw(&cluster.ros).await;
-    let is_cleared = |ro: &NodeReport| ro.health.as_ref().unwrap().election.error.is_none();
-    cluster.ros[1].until_report("the election is no longer blocked", is_cleared).await;
+    let is_cleared = |ro: &NodeStatus| ro.health.election.error.is_none();
+    cluster.ros[1].until("the election is no longer blocked", is_cleared).await;
     assert_eq!(rw.cli("append s after").expect_json(0).await["seqno"], 1);
     assert_eq!(problem(rw, "writes-lost").await, None);
 }
@@ -113,7 +113,7 @@ async fn f23_a_dropped_epoch_is_a_proven_loss_only_if_it_follows_or_has_a_write(
         cluster.ros[0].cli("promote --force").expect_json(0).await;
         cluster.ros[1].resume();
         cluster.ros[1].logged("log quarantined").await;
-        let losses = cluster.ros[0].report().await.write_losses;
+        let losses = cluster.ros[0].status().await.write_losses;
         assert_eq!(losses.iter().any(|loss| loss.proven), loses_write, "{losses:?}");
     }
 }

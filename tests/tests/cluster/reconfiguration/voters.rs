@@ -19,7 +19,7 @@ async fn non_voter(cluster: &Cluster, name: &str, flags: &[(&'static str, &str)]
 }
 
 async fn until_tolerates(rw: &Node, writes: usize, failover: usize) {
-    rw.until_report("it reports that tolerance", |report| {
+    rw.until("it reports that tolerance", |report| {
         report.tolerance.as_ref().is_some_and(|it| (it.writes, it.failover) == (writes, failover))
     })
     .await;

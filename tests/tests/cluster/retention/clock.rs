@@ -40,7 +40,7 @@ async fn write(cluster: &Cluster, shard: &str) {
 /// After a whole pass: the lowest seqno of `shard`, and whether the status says that the clock is in doubt.
 async fn state(rw: &Node, shard: &str) -> (u64, bool) {
     pass(rw).await;
-    let waits = rw.report().await.problems().iter().any(|problem| problem.kind == RetentionClock);
+    let waits = rw.status().await.problems().iter().any(|problem| problem.kind == RetentionClock);
     (lowest(&rw.unrecorded_client().await, shard).await, waits)
 }
 

@@ -114,7 +114,7 @@ async fn t5_a_clock_that_is_set_ahead_expires_nothing_early() {
     host.set_clock_off_by(2 * DAY);
     cluster.rw.start().await;
     let is_suspect =
-        async || cluster.rw.report().await.problems().iter().any(|found| found.kind == RetentionClock);
+        async || cluster.rw.status().await.problems().iter().any(|found| found.kind == RetentionClock);
     for days in [2, 0, 400, 0] {
         host.set_clock_off_by(days * DAY);
         let status = pass(&cluster.rw).await;
@@ -156,7 +156,7 @@ async fn t5_a_waiting_pass_is_abandoned_when_the_clock_is_set_back() {
 async fn t3_a_pass_that_hangs_on_a_file_delays_no_write_and_obeys_a_new_policy() {
     let mut cluster = Cluster::start(&[FREQUENT_RETENTION, ("evict-above", "1MiB")], &[]).await;
     fill(&cluster, 0..300).await;
-    cluster.rw.until_report("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
+    cluster.rw.until("it evicts", |report| report.history.as_ref().unwrap().entries > 0).await;
     let hung = HungFile::restart_with(&mut cluster).await;
 
     let client = cluster.unrecorded_client().await;

@@ -49,7 +49,7 @@ async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
             .await
     };
     let mut round = 0;
-    while cluster.rw.report().await.memory.is_some_and(|memory| memory.used_bytes + 3000 < memory.quota_bytes)
+    while cluster.rw.status().await.memory.is_some_and(|memory| memory.used_bytes + 3000 < memory.quota_bytes)
     {
         _ = churn(round).await.unwrap();
         round += 1;
@@ -71,7 +71,7 @@ async fn t6_a_node_that_is_full_of_tombstones_takes_writes_again() {
             join_all(["s/0/0", "s/1/0", "s/2/0"].map(|shard| is_known(&client, shard))).await,
             [true, true, false]
         );
-        assert!(node.report().await.memory.unwrap().used_bytes < 20_000);
+        assert!(node.status().await.memory.unwrap().used_bytes < 20_000);
     }
     assert!(churn(0).await.is_err() && churn(2).await.is_ok());
 }
@@ -243,16 +243,6 @@ async fn t6_recovery_without_removed_entries_keeps_the_data_of_a_later_shard() {
     let (log, ..) = dir.recover_evicting("headwater", None, 0, u64::MAX, &|_| {}).unwrap().unwrap();
     let entries = log.read("s", |shard| shard.scan(seqno(0), 9, 99).entries).unwrap();
     assert_eq!(Vec::from_iter(entries.into_iter().map(|entry| entry.data)), ["new"; 2]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn tombstone_ages_and_erasing_need_log_format_4() {
-    let cluster = Cluster::start(&[("log-format-max", "3")], &[]).await;
-    let client = cluster.unrecorded_client().await;
-    for error in [client.set_retention(&expiring("s/")).await.unwrap_err(), client.erase().await.unwrap_err()]
-    {
-        assert!(error.to_string().contains("log format 4"), "{error}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,7 @@ async fn an_expiring_certificate_is_reported_until_it_is_renewed() {
     let mut rw = Node::rw(files.0.path(), "rw");
     rw.set("tls-cert", files.path("cert").display()).set("tls-key", files.path("key").display());
     rw.start().await;
-    let problems = rw.report().await.problems();
+    let problems = rw.status().await.problems();
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!(problem.kind, CertificateExpiring);
     assert!(problem.detail.contains("/cert: the certificate expires at 2"), "{problem:?}");

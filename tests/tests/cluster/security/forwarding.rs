@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_client::{Client, Commit, Options, Outcome, Promotion, ReadFrom, RetentionPolicy};
+use headwater_protocol::request::Request;
 use headwater_protocol::request_id::{RequestId, WriteAttempt};
+use headwater_protocol::response::Response;
 use headwater_protocol::shard_write::{Action, ShardWrite};
 use headwater_protocol::status::{Problem, ProblemKind, Role, cluster_problems};
-use headwater_protocol::v2::{Request, Response};
 use headwater_tests::cluster::connect;
 use headwater_tests::kit::flags::{API, PG_LISTEN};
 use headwater_tests::kit::{ClusterExt, options_at, seqno};
@@ -56,7 +57,7 @@ impl Site {
 }
 
 async fn problems(client: &Client) -> Vec<Problem> {
-    cluster_problems(&client.reports().await)
+    cluster_problems(&client.status().await)
 }
 
 /// A load balancer that picks the next node for each connection.
@@ -221,9 +222,7 @@ async fn the_rw_checks_forwarded_writes_against_its_own_users_and_the_status_nam
         .digest();
     cluster
         .rw
-        .until_report("it has the users", |rw| {
-            rw.shared_settings().any(|it| it == ("users", digest.as_str()))
-        })
+        .until("it has the users", |rw| rw.shared_settings().any(|it| it == ("users", digest.as_str())))
         .await;
     let found = problems(&operator).await;
     let drift = found.iter().find(|problem| problem.kind == ProblemKind::SettingsDiffer).unwrap();

@@ -77,10 +77,7 @@ async fn embedded_replicas_are_detached_until_their_user_may_replicate_again() {
     let writer = rw.unrecorded_client().await;
     for (from, to, attached) in [("replica", "reader", 0), ("reader", "replica", 2)] {
         edit(&files, from, to);
-        rw.until_report(to, |report| {
-            report.embedded.as_ref().map_or(0, |all| all.replicas.len()) == attached
-        })
-        .await;
+        rw.until(to, |report| report.embedded.as_ref().map_or(0, |all| all.replicas.len()) == attached).await;
         writer.append(&shard("s"), to.into()).await.unwrap();
         for replica in &replicas {
             assert_eq!(replica.head(&shard("s"), Consistency::Strong).await.unwrap().entry.unwrap().data, to);

@@ -5,10 +5,9 @@ use std::process::Command;
 
 use headwater_client::Commit;
 use headwater_protocol::Error;
-use headwater_protocol::request::Request as V1;
-use headwater_protocol::v2::Request;
+use headwater_protocol::request::Request;
 use headwater_tests::cluster::Cluster;
-use headwater_tests::kit::{Action, Fault, FaultyRelay, NodeExt, committed, seqno, shard as name};
+use headwater_tests::kit::{Action, HeldRequest, NodeExt, Relay, committed, seqno, shard as name};
 use serde_json::{Value, json};
 
 use super::contents;
@@ -23,14 +22,6 @@ async fn assert_fell_back(export: &Export, cluster: &Cluster, why: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_protocol_1() {
-    let cluster = Cluster::start(&[], &[]).await;
-    committed(&cluster.rw.unrecorded_client().await, pairs(&["a", "b/c"])).await;
-    let old = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    assert_fell_back(&Export::run(old.address(), "export .").await, &cluster, "upgrade that node").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() {
     let cluster = Cluster::start(&[], &[]).await;
     let client = cluster.rw.unrecorded_client().await;
@@ -39,8 +30,8 @@ async fn without_a_prefix_watch_a_shard_that_is_deleted_meanwhile_is_left_out() 
     let export = Export::interleaved(cluster.rw.address(), async |request| {
         let shard = match request {
             Request::WatchPrefix { .. } => return Action::Refuse(Error::InvalidArgument(why.into())),
-            Request::V1(V1::Head { shard, .. }) if shard.as_str() == "before-head" => shard,
-            Request::V1(V1::Scan { shard, .. }) if shard.as_str() == "before-scan" => shard,
+            Request::Head { shard, .. } if shard.as_str() == "before-head" => shard,
+            Request::Scan { shard, .. } if shard.as_str() == "before-scan" => shard,
             _ => return Action::Forward,
         };
         client.delete(&shard).await.unwrap();
@@ -136,8 +127,14 @@ async fn a_prefix_selects_the_same_shards_with_and_without_a_snapshot() {
     committed(&client, pairs(&["p/a", "p/b"])).await;
     let expected = contents(&cluster).await;
     committed(&client, pairs(&["a", "p", "q"])).await;
-    let old = FaultyRelay::start(cluster.rw.address(), Fault::OldProtocol).await;
-    for (node, is_snapshot) in [(cluster.rw.address(), true), (old.address(), false)] {
+    let refuse_watches = |held: HeldRequest| async move {
+        match &held.request {
+            Request::WatchPrefix { .. } => Err(std::io::ErrorKind::Unsupported.into()),
+            _ => held.respond(&held.execute().await?).await,
+        }
+    };
+    let without_snapshot = Relay::with_hook(cluster.rw.address(), refuse_watches).await;
+    for (node, is_snapshot) in [(cluster.rw.address(), true), (without_snapshot.address(), false)] {
         let export = Export::run(node, "export . --prefix p/").await;
         assert_eq!(!export.report["lsn"].is_null(), is_snapshot);
         assert_eq!(export.contents().await, expected);

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_client::{Entry, ShardName};
-use headwater_protocol::request::Request as V1;
-use headwater_protocol::v2::Request;
+use headwater_protocol::request::Request;
 use headwater_tests::cluster::Cluster;
 use headwater_tests::kit::{Action, cli_at, files_under, interleave};
 use serde_json::Value;
@@ -48,7 +47,7 @@ impl Export {
 /// The shard and the first seqno, if the request is a scan.
 pub(super) fn scanned(request: &Request) -> Option<(&str, u64)> {
     match request {
-        Request::V1(V1::Scan { shard, from, .. }) => Some((shard.as_str(), from.get())),
+        Request::Scan { shard, from, .. } => Some((shard.as_str(), from.get())),
         _ => None,
     }
 }

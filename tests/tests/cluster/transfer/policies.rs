@@ -4,8 +4,8 @@ use std::fs;
 
 use headwater_client::RetentionPolicy;
 use headwater_protocol::Error;
+use headwater_protocol::request::Request;
 use headwater_protocol::retention::SHARD;
-use headwater_protocol::v2::Request;
 use headwater_tests::cluster::Cluster;
 use headwater_tests::kit::{Action, NodeExt, committed, shard as name};
 use serde_json::json;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_client::{Commit, CommitMode, Consistency, Promotion, SnapshotReader};
 use headwater_protocol::Error;
-use headwater_protocol::v2::Request;
+use headwater_protocol::request::Request;
 use headwater_tests::cluster::{self, Cluster, PATIENCE};
 use headwater_tests::kit::{
     Action, ClusterExt, NodeExt, committed, interleave, options_at, seqno, shard as name,

@@ -22,7 +22,7 @@ async fn a_map_starts_from_many_large_and_evicted_heads() {
         committed(&client, commit).await;
     }
     client.delete(&names[0]).await.unwrap();
-    cluster.rw.until_report("it evicts heads", |report| report.history.as_ref().unwrap().entries > 0).await;
+    cluster.rw.until("it evicts heads", |report| report.history.as_ref().unwrap().entries > 0).await;
     let map = client.head_map("v/").await.unwrap();
     client.delete(&names[1]).await.unwrap();
     let expected = client.heads(&names[2..], Strong).await.unwrap().shards.into_iter().flatten();

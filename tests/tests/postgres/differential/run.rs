@@ -7,13 +7,13 @@ use headwater_tests::cluster::Cluster;
 use headwater_tests::kit::NodeExt;
 use headwater_tests::postgresql::PostgreSql;
 
+use super::Counts;
 use super::reference::{Reference, failure};
 use super::request::{Isolation, Kind, Protocol, Request, Response, Statement, Status};
 use super::tables::{CONSENSUS, Contents};
 use super::transaction::{Commit, Executed, Transaction};
 use super::wire::Connection;
 use super::workload::{self, Workload};
-use super::{Counts, has_entry_lsns};
 
 const SESSIONS: usize = 4;
 /// This session connects to the RO, and only reads.
@@ -215,8 +215,7 @@ impl<'a> Run<'a> {
 
         let mut mirrored = request.clone();
         let failed = request.statements.get(found.outcomes.len());
-        let is_safe =
-            has_entry_lsns(self.seed) && failed.is_some_and(|failed| open.snapshot_serves(failed, &self.log));
+        let is_safe = failed.is_some_and(|failed| open.snapshot_serves(failed, &self.log));
         let may_conflict = !is_safe && open.may_conflict(&self.log, self.database == SHARED);
         let allowance = allowance(request, &found, may_conflict);
         if allowance.is_some() {

@@ -19,8 +19,8 @@ pub(crate) fn measure(
     let is_feed = matches!(writer.protocol, Protocol::Append(_));
     if is_feed {
         let (start, mut frame) = (FeedStart::Now.into(), BytesMut::new());
-        let feed = v2::Request::Feed { prefix: shard.into(), start, consistency: Consistency::Strong };
-        v2::RequestFrame::new(1, 0, feed).encode(&mut frame);
+        let feed = Request::Feed { prefix: shard.into(), start, consistency: Consistency::Strong };
+        RequestFrame::new(1, 0, feed).encode(&mut frame);
         follower.write_all(&frame)?;
         follower.read_exact(&mut [0])?;
     }

@@ -27,7 +27,7 @@ pub(super) async fn run(mut context: Context, client: Client) {
                 drop(in_flight);
                 match result {
                     Ok(()) => {}
-                    Err(ClientError::Refused(error)) if error.is_memory_quota() => break,
+                    Err(error) if error.is_memory_quota() => break,
                     Err(error) => ask_again(&error).await,
                 }
             }
@@ -39,7 +39,7 @@ pub(super) async fn run(mut context: Context, client: Client) {
             drop(in_flight);
             match result {
                 Ok(_) | Err(ClientError::Refused(Error::UnknownShard)) => break,
-                Err(ClientError::Refused(error)) if error.is_memory_quota() => {
+                Err(error) if error.is_memory_quota() => {
                     panic!("the quota refused a deletion: {error}")
                 }
                 Err(error) => ask_again(&error).await,
@@ -50,7 +50,7 @@ pub(super) async fn run(mut context: Context, client: Client) {
 
 async fn append(client: &Client, shard: &ShardName, bytes: usize) -> Result<(), ClientError> {
     match client.commit(&Commit::new().append(shard, vec![b'.'; bytes])).await {
-        Err(ClientError::Refused(error)) if error.is_shard_deleted() => {
+        Err(error) if error.is_shard_deleted() => {
             client.recreate(shard, vec![b'.'; bytes].into()).await.map(drop)
         }
         result => result.map(drop),

@@ -76,10 +76,6 @@ impl Consumer {
         let feed = self.feed.take().unwrap_or_else(|| self.open());
         match next(self.feed.insert(feed), &self.context.recorder).await {
             Ok(batch) => self.accept(batch).await?,
-            Err(error) if lacks_format(&error) && self.start == FeedStart::Beginning => {
-                self.pause().await;
-                return Ok(false);
-            }
             Err(error) if error.is_transient() => {
                 self.feed = None;
                 ask_again(&error).await;
@@ -156,7 +152,6 @@ pub(super) async fn audit(node: &Node, recorder: &Recorder) -> Result<(), Client
             (client.feed(prefix, FeedStart::Beginning, Consistency::Strong), false);
         while !caught_up {
             let batch = match timeout(PATIENCE, next(&mut feed, recorder)).await {
-                Ok(Err(error)) if lacks_format(&error) => return Ok(()),
                 Ok(batch) => batch?,
                 Err(_) => {
                     recorder.saw_feed(FeedStep::Failed(format!("no batch arrived within {PATIENCE:?}")));
@@ -194,8 +189,4 @@ async fn next(feed: &mut Feed, recorder: &Recorder) -> Result<FeedBatch, ClientE
 
 fn whole(batch: FeedBatch) -> FeedStep {
     FeedStep::Batch { lsn: batch.position.lsn(), caught_up: batch.caught_up, changes: batch.changes }
-}
-
-fn lacks_format(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(error) if error.is_upgrade_needed())
 }

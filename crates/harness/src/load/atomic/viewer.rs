@@ -86,14 +86,10 @@ pub(super) async fn run(mut context: Context, client: Client, local: Barriers, m
         if context.rng.u32(..4) == 0 {
             *state = Durable::default();
         }
-        let is_last = context.is_stopping();
         match session(&mut context, client.session(), state.clone(), &local, &mut pace).await {
             Ok(()) if context.is_stopping() => return,
             Ok(()) => {}
-            Err(ViewError::Client(error)) if error.is_upgrade_needed() && is_last => return,
-            Err(ViewError::Client(error))
-                if (error.is_transient() || error.is_upgrade_needed()) && !context.must_give_up() =>
-            {
+            Err(ViewError::Client(error)) if error.is_transient() && !context.must_give_up() => {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             Err(error) => break error,

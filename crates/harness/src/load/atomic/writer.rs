@@ -69,7 +69,7 @@ impl Writer {
             // A stale write counts as not written. If it did take effect, reads will contradict the model.
             was_unknown |= plan.may_write && error.kind() == ErrorKind::Indeterminate;
             if !was_unknown {
-                let is_quota = matches!(error, ClientError::Refused(error) if error.is_memory_quota());
+                let is_quota = error.is_memory_quota();
                 return Some((if is_quota { End::OverQuota } else { End::NotWritten }, false));
             }
         }
@@ -101,10 +101,11 @@ async fn send(client: &Client, Plan { commit, request, .. }: &Plan) -> Result<En
         }),
     };
     match result {
-        // A member that has not yet attached to a new RW may have an unknown version.
-        Err(ClientError::Refused(error)) if error.is_upgrade_needed() => Err(error.into()),
+        Err(ClientError::ShardDeleted { .. }) => Ok(End::Rejected),
         Err(ClientError::Refused(
             Error::InvalidArgument(_)
+            | Error::OperationFailed { .. }
+            | Error::IdReused(_)
             | Error::NotEmpty { .. }
             | Error::CutAboveHead { .. }
             | Error::UnknownShard,

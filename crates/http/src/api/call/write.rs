@@ -11,14 +11,7 @@ use super::Call;
 impl Call {
     /// Like [`Call::write_with_id`], with the request's `Idempotency-Key`.
     pub(in crate::api) async fn write(&self, write: &Write) -> Result<(Outcome, bool), ClientError> {
-        if let Some(key) = &self.key {
-            match self.write_with_id(write, Some(key.id())).await {
-                // Earlier releases execute a write with this header, so it must not fail before the upgrade.
-                Err(error) if error.is_upgrade_needed() => key.set_unsupported(),
-                result => return result,
-            }
-        }
-        self.write_with_id(write, None).await
+        self.write_with_id(write, self.key.clone()).await
     }
 
     /// Waits until the role knows the RW, and executes `write` there. The result is that of [`Forwarder::send`].
@@ -43,10 +36,10 @@ impl Call {
                     // The RW is stepping down, and has written nothing.
                     Err(Error::NotWritable { .. } | Error::Stopping) => {}
                     // A producer's append is retried here as a client would retry it.
-                    Err(error @ Error::Unknown(_)) if is_producer => unknown = Some(error),
-                    Err(error @ (Error::Overloaded(_) | Error::ReplicaBehind { .. }))
-                        if is_producer && !error.is_memory_quota() =>
-                    {
+                    Err(error @ (Error::Unknown(_) | Error::IdExpired)) if is_producer => {
+                        unknown = Some(error)
+                    }
+                    Err(error @ (Error::Overloaded(_) | Error::ReplicaBehind { .. })) if is_producer => {
                         Forwarder::pause(deadline).await.or(Err(error))?;
                         continue;
                     }
@@ -56,7 +49,7 @@ impl Call {
             }
         };
         // P3: once an attempt may have committed, a later error must not claim that nothing was written.
-        attempts.await.map_err(|error| unknown.map_or(error, ClientError::Refused))
+        attempts.await.map_err(|error| unknown.map_or(error, ClientError::from))
     }
 
     async fn write_here(&self, admitted: Admitted) -> Result<(Outcome, bool), Error> {

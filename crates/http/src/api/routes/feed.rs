@@ -5,7 +5,6 @@ use std::io;
 use headwater_client::{FeedBatch, FeedPosition, FeedStart, Lsn};
 use headwater_json::{ChangeJson, GapJson};
 use headwater_node::{Operation, Reply};
-use headwater_protocol::formats::FEED_PREFIXES;
 use headwater_protocol::limits::SHARD_NAME_BYTES_MAX;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -99,9 +98,7 @@ async fn produce(mut producer: Producer, operation: Operation, query: Feed) -> R
         if is_empty && !(has_caught_up && has_moved) {
             continue;
         }
-        if producer.call.api.current.log().map(|log| log.format()) >= Some(FEED_PREFIXES) {
-            batch.position.set_prefix(&query.prefix);
-        }
+        batch.position.set_prefix(&query.prefix);
         let sizes =
             batch.changes.iter().map(|change| ITEM_BYTES + change.shard.as_str().len() + change.data.len());
         let write = |out: &mut Buffer| {

@@ -32,8 +32,8 @@ async fn sheddable(account: &Account) -> tokio::task::JoinHandle<Error> {
 fn charges_share_one_budget_until_they_are_dropped() {
     let memory = memory(8 * MIB, 0);
     let (first, mut second) = (holding(&memory, 4 * MIB), holding(&memory, 0).1);
-    assert!(!second.raise_to(4 * MIB).unwrap_err().is_memory_quota());
-    assert!(second.raise_to(8 * MIB).unwrap_err().is_memory_quota());
+    assert!(matches!(second.raise_to(4 * MIB), Err(Error::Overloaded(_))));
+    assert!(matches!(second.raise_to(8 * MIB), Err(Error::MemoryQuota(_))));
     drop(first);
     second.raise_to(6 * MIB).unwrap();
     drop(second);
@@ -135,7 +135,7 @@ fn a_request_in_progress_does_not_count_if_only_the_connections_are_too_many() {
 async fn a_stream_waits_for_memory_unless_its_reply_can_never_fit() {
     let memory = memory(8 * MIB, 0);
     let (other, (_, mut charge)) = (holding(&memory, 6 * MIB), holding(&memory, 0));
-    assert!(charge.wait_for(8 * MIB).now_or_never().unwrap().unwrap_err().is_memory_quota());
+    assert!(matches!(charge.wait_for(8 * MIB).now_or_never().unwrap(), Err(Error::MemoryQuota(_))));
     let mut waiting = Box::pin(charge.wait_for(4 * MIB));
     assert!((&mut waiting).now_or_never().is_none());
     drop(other);

@@ -159,7 +159,7 @@ impl<S: Service> Session<S> {
             Box::pin(unblock(|| codec::decode(frame))).await
         };
         let mut forwarder = None;
-        let (mut operation, deadline_ms) = match decoded {
+        let (operation, deadline_ms) = match decoded {
             Ok((Message::Operation(operation), deadline_ms)) => (operation, deadline_ms),
             Ok((Message::Forwarded(parts), deadline_ms)) => {
                 let (hop, operation) = *parts;
@@ -209,7 +209,6 @@ impl<S: Service> Session<S> {
             }
             Err(malformed) => return Err(malformed_frame(&malformed)),
         };
-        codec::adapt(&mut operation, self.version);
         let admitted = 'admitted: {
             let error = match self.gate.check(operation) {
                 Ok(Checked::Admitted(admitted)) => break 'admitted admitted,

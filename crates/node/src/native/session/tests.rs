@@ -8,7 +8,7 @@ use futures_util::stream;
 use headwater_protocol::commit::Commit;
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Consistency, Error, Seqno, ShardName, frame, v2};
+use headwater_protocol::{Consistency, Error, Seqno, ShardName, frame};
 use headwater_security::Wire;
 use tokio::io::{AsyncReadExt, ReadBuf};
 
@@ -213,7 +213,7 @@ async fn a_commit_is_charged_until_it_is_decided() {
         Session::new(Gate::new(None, memory.account().unwrap()), Arc::new(Node::default()), limits);
     let commit = (0..5000).fold(Commit::new(), |commit, _| commit.append(&ShardName::new("s").unwrap(), ""));
     let mut bytes = BytesMut::new();
-    v2::RequestFrame::new(1, 0, v2::Request::Commit { commit, mode: None }).encode(&mut bytes);
+    RequestFrame::new(1, 0, Request::Commit { commit, mode: None }).encode(&mut bytes);
     let mut unread = &bytes[..];
     while session.preparing.is_empty() {
         assert!(session.input.read_some(&mut unread).await.unwrap() > 0);

@@ -28,7 +28,7 @@ pub(super) fn locate(
             Err(Error::ReplicaBehind { applied, why: format!("its log has not reached LSN {lsn}") })
         }
         FeedStart::AfterLsn(lsn) if !log.history.has(lsn) => {
-            Err(Error::history_lost(format_args!("LSN {lsn} was lost in a failover or rollback")))
+            Err(Error::HistoryLost(format!("LSN {lsn} was lost in a failover or rollback")))
         }
         FeedStart::AfterLsn(lsn) => Ok(Cursor::after_lsn(lsn.min(end))),
         FeedStart::Since(time_ms) => {

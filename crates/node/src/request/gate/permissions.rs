@@ -32,10 +32,7 @@ impl Permissions<'_> {
                 shards.iter().try_for_each(|shard| self.shard(Role::Reader, shard.as_str()))
             }
             Operation::Read(
-                Read::Names { prefix, .. }
-                | Read::List { prefix, .. }
-                | Read::Retention { prefix }
-                | Read::Policies { prefix },
+                Read::Names { prefix, .. } | Read::List { prefix, .. } | Read::Policies { prefix },
                 _,
             )
             | Operation::WatchPrefix { prefix, .. }

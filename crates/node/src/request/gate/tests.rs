@@ -142,7 +142,7 @@ fn c4_a_commit_that_does_not_fit_is_refused_and_a_small_one_is_not() {
     let gate =
         Gate::new(None, Memory::new(Plan { buffers: 256 << 10, ..Plan::default() }).account().unwrap());
     let appends = |count| commit((0..count).fold(Commit::new(), |commit, _| commit.append(&name("a"), "")));
-    assert!(admit(&gate, appends(4000)).is_err_and(|error| error.is_memory_quota()));
+    assert!(admit(&gate, appends(4000)).is_err_and(|error| matches!(error, Error::MemoryQuota(_))));
     admit(&gate, appends(400)).unwrap();
 }
 

@@ -38,7 +38,8 @@ pub(crate) async fn read_cold(
 ) -> Result<Vec<(Entry, PackedMeta)>, Error> {
     read.memory_max = read.memory_max.min((account.room() / 8).clamp(SLICE_BYTES.start, SLICE_BYTES.end));
     read.entry_bytes_max = read.memory_max;
-    let store = log.store().ok_or_else(|| Error::history_unreadable(applied, not_loaded()))?;
+    let store =
+        log.store().ok_or_else(|| Error::HistoryUnreadable { applied, why: not_loaded().to_string() })?;
     let mut charge = account.charge();
     let result = loop {
         // C4: charge before reading, because the result stays in memory for as long as a slow client blocks it.
@@ -64,7 +65,7 @@ pub(crate) async fn read_cold(
             applied,
             why: "it has not yet applied the removal of these entries".into(),
         },
-        Err(error) => Error::history_unreadable(applied, error),
+        Err(error) => Error::HistoryUnreadable { applied, why: error.to_string() },
     };
     let is_removed = |now: &Shard| now.bounds().lo.get() > first || now.is_newer_than(read.cold.last_lsn());
     if log.view(&shard).await.read(is_removed) != Some(false) {

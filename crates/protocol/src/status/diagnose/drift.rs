@@ -1,24 +1,22 @@
 //! Finds the nodes whose users or cluster-wide settings differ.
 
-use crate::status::{NodeReport, Role};
+use crate::status::{NodeStatus, Role};
 
 const USERS: &str = "users";
 
-impl NodeReport {
+impl NodeStatus {
     /// The names and values of the settings that this node should share with the others. `users` has a digest as its
-    /// value. An earlier release reports none.
-    #[doc(hidden)]
+    /// value.
     pub fn shared_settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        let health = self.health.as_ref();
-        let users = health.and_then(|health| Some((USERS, health.users_digest.as_deref()?)));
-        let of_voter = health.filter(|_| self.role == Role::Rw || self.keeps_log);
-        let settings = of_voter.into_iter().flat_map(|health| &health.voter_settings);
+        let users = self.health.users_digest.as_deref().map(|digest| (USERS, digest));
+        let is_voter = self.role == Role::Rw || self.keeps_log;
+        let settings = self.health.voter_settings.iter().filter(move |_| is_voter);
         users.into_iter().chain(settings.map(|(name, value)| (name.as_str(), value.as_str())))
     }
 }
 
 /// Describes how `node` differs from the RW. If the RW does not report a setting, the first node that does takes its place.
-pub(super) fn differences(node: &NodeReport, responding: &[&NodeReport]) -> Option<String> {
+pub(super) fn differences(node: &NodeStatus, responding: &[&NodeStatus]) -> Option<String> {
     let mut references =
         Vec::from_iter(responding.iter().filter(|other| other.cluster_id == node.cluster_id));
     references.sort_by_key(|other| (other.role != Role::Rw, std::cmp::Reverse(other.epoch), &other.name));

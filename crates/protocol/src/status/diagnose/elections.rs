@@ -2,17 +2,17 @@
 
 use crate::CommitMode;
 use crate::election::ElectionMethod;
-use crate::status::{HealthStatus, NodeReport, Role};
+use crate::status::{HealthStatus, NodeStatus, Role};
 
 /// Why a node that has `election_timeout` but no etcd would not see its RW replaced (F25).
-pub(super) fn obstacle(report: &NodeReport) -> Option<String> {
-    if report.health.as_ref()?.election_method != Some(ElectionMethod::Voters) {
+pub(super) fn obstacle(report: &NodeStatus) -> Option<String> {
+    if report.health.election_method != Some(ElectionMethod::Voters) {
         return None;
     }
     let mode = report.commit?;
     let replicas = usize::from(mode.replicas());
     let voters = report.members.nodes.len();
-    let permit = report.failover.as_ref()?.annotations.election_permit;
+    let permit = report.failover.annotations.election_permit;
     let is_permitted = permit.is_some_and(|permit| {
         permit.epoch == report.members.epoch && permit.method == ElectionMethod::Voters
     });

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use crate::status::{NodeReport, Role};
+use crate::status::{NodeStatus, Role};
 
 /// The shortest silence after which an attached RO may be down.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
-impl NodeReport {
+impl NodeStatus {
     /// Whether this RO proves that an RW serves, although that RW is not among the `responding` nodes.
-    #[doc(hidden)]
-    pub fn follows_unreached_rw(&self, responding: &[&NodeReport]) -> bool {
+    pub fn follows_unreached_rw(&self, responding: &[&NodeStatus]) -> bool {
         // The epoch lease ends soon after the RW falls silent, even if the connection stays open.
         let Some(rw) = self.upstream.as_ref().filter(|rw| rw.connected && rw.lease_ms > 0) else {
             return false;
         };
-        let contradicts = |other: &&NodeReport| {
+        let contradicts = |other: &&NodeStatus| {
             other.address == rw.address
                 || other.epoch > self.epoch
                 || (other.role == Role::Rw && other.epoch == self.epoch)
@@ -24,7 +23,6 @@ impl NodeReport {
     }
 
     /// Whether the RO at `address` is attached to this RW, and has reported to it recently.
-    #[doc(hidden)]
     pub fn hears_from(&self, address: &str) -> bool {
         // An idle RO reports twice per lease.
         let lease = self.shared_settings().find(|(name, _)| *name == "lease");
@@ -34,12 +32,12 @@ impl NodeReport {
     }
 }
 
-pub(super) fn follower_of_unreached_rw<'a>(responding: &[&'a NodeReport]) -> Option<&'a NodeReport> {
+pub(super) fn follower_of_unreached_rw<'a>(responding: &[&'a NodeStatus]) -> Option<&'a NodeStatus> {
     responding.iter().copied().find(|ro| ro.follows_unreached_rw(responding))
 }
 
 /// Why the node at `address` should not be taken for down, although it has not responded.
-pub(super) fn why_not_down(address: &str, responding: &[&NodeReport]) -> Option<String> {
+pub(super) fn why_not_down(address: &str, responding: &[&NodeStatus]) -> Option<String> {
     if let Some(ro) = follower_of_unreached_rw(responding) {
         if ro.upstream.as_ref()?.address == address {
             return Some(format!("it is the RW, and {} is attached to it", ro.name));

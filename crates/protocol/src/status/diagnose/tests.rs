@@ -8,7 +8,7 @@ fn member(id: u128, address: &str) -> Value {
 }
 
 /// A healthy node, with the values at some JSON pointers replaced.
-fn node(role: &str, changes: &Value) -> NodeReport {
+fn node(role: &str, changes: &Value) -> NodeStatus {
     let mut node = json!({
         "role": role, "name": role, "address": role, "cluster": "c", "version": "1", "uptime_s": 5, "epoch": 1,
         "positions": {}, "shards": 0, "entries": 0, "data_bytes": 0, "connections": 0, "served": {}, "timed_out": 0,
@@ -131,8 +131,8 @@ fn every_node_that_can_be_the_rw_needs_the_archive() {
     let lacking = |rw: bool, ro: Option<bool>, keeps_log: bool| {
         let nodes = [("rw", Some(rw)), ("ro", ro)].map(|(role, has_archive)| {
             let mut report = node(role, &json!({}));
-            report.health.as_mut().unwrap().has_archive = has_archive;
-            report.status.keeps_log = keeps_log;
+            report.health.has_archive = has_archive;
+            report.keeps_log = keeps_log;
             (role.to_owned(), Ok::<_, String>(report))
         });
         let problems = cluster_problems(&nodes);

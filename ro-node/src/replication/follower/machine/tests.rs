@@ -13,6 +13,7 @@ fn refused(address: &str, refusal: Refusal, rw: &str) -> Event {
         cluster_id: None,
         keeps_log: true,
         pledged: Epoch::NONE,
+        formats: Default::default(),
     };
     let (rdma, identity) = Default::default();
     let peer = Peer { rw: address.into(), hello, at_least: Epoch::NONE, rdma, identity };

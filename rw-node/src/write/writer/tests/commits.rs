@@ -193,13 +193,13 @@ fn a_prefix_check_in_steps_sees_a_change_behind_it() {
 }
 
 #[test]
-fn w11_the_format_record_is_logged_once_and_divides_the_writes_in_flight() {
+fn w11_only_entries_after_the_format_record_have_metadata() {
     let test = unflushed(100, 64 << 10);
     test.cas("a", None);
-    let (first, again) = (test.writer.upgrade_format(3, LOCAL), test.writer.upgrade_format(3, LOCAL));
-    assert_eq!([first.after, again.after], [test.wal.appended(); 2]);
+    test.make_visible();
+    assert_eq!(test.writer.start_format(LOCAL), Ok(test.wal.appended()));
     let later = test.cas("a", Some(0)).after;
-    let expected = test.writer.uncommitted.load(Relaxed);
+    let expected = test.log.memory_bytes() + test.writer.uncommitted.load(Relaxed);
     test.make_visible();
     let metas = [0, 1].map(|n| test.log.read("a", |shard| shard.meta(seqno(n))).unwrap().get());
     assert_eq!(metas, [None, Some(headwater_protocol::EntryMeta::new(later, 0, test.wal.time_ms()))]);
@@ -210,7 +210,7 @@ fn w11_the_format_record_is_logged_once_and_divides_the_writes_in_flight() {
 fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
     let mut test = unflushed(100, 64 << 10);
     test.cas("old", None);
-    test.writer.upgrade_format(3, LOCAL);
+    test.writer.start_format(LOCAL).unwrap();
     test.cas("new", None);
     test.make_visible();
     let mut plan = headwater_node::memory::Plan::default();
@@ -218,18 +218,6 @@ fn replacing_an_entry_at_the_quota_counts_the_metadata_that_it_adds() {
     test.writer = test.writer.with_memory(Memory::new(plan));
     let replace =
         |shard| test.commit(Commit::new().append(&name(shard), "y").truncate(&name(shard), seqno(1))).0;
-    assert!(replace("old").unwrap_err().is_memory_quota());
+    assert!(matches!(replace("old"), Err(Error::MemoryQuota(_))));
     assert!(matches!(replace("new"), Ok(Outcome::Committed { .. })));
-}
-
-#[test]
-fn a_record_that_the_log_refuses_does_not_raise_the_format() {
-    let test = unflushed(100, 64 << 10);
-    test.writer.close().unwrap();
-    assert_eq!(test.writer.upgrade_format(3, LOCAL).reply, Error::Stopping.into());
-    assert_eq!(
-        test.commit(Commit::new().append(&name("a"), "").append(&name("b"), "")).0,
-        Err(Error::Stopping)
-    );
-    assert_eq!(test.wal.dir().format(), 1);
 }

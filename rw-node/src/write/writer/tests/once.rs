@@ -5,7 +5,7 @@ use super::*;
 
 fn in_format_4() -> Unflushed {
     let test = unflushed(100, 4 << 20);
-    test.writer.upgrade_format(formats::RECEIPTS, LOCAL);
+    test.writer.start_format(LOCAL).unwrap();
     test.make_visible();
     test
 }
@@ -76,7 +76,7 @@ fn i3_no_attempt_is_executed_after_its_receipt_was_dropped() {
     let (lost_response, slow, overtaken) = (test.id(1), test.id(2), test.id(3));
     test.append(lost_response);
     test.expire_all_ids();
-    assert_eq!(test.append(retry(lost_response)).reply, Error::id_expired().into());
+    assert_eq!(test.append(retry(lost_response)).reply, Error::IdExpired.into());
     assert_eq!(test.append(slow).basis, Basis::Record, "there has been no retry");
 
     let overtaken = WriteId { since: Some(test.wal.appended()), ..overtaken };
@@ -93,5 +93,5 @@ fn i5_a_receipt_of_an_earlier_release_still_matches() {
     let first = test.append(WriteId { fingerprint: exact, exact_fingerprint: exact, ..test.id(1) });
     let again = test.append(retry(WriteId { exact_fingerprint: exact, ..test.id(1) }));
     assert_eq!(again.reply, first.reply.recorded(true));
-    assert!(test.append(retry(test.id(1))).reply.error().is_some_and(Error::is_id_reused));
+    assert!(matches!(test.append(retry(test.id(1))).reply.error(), Some(Error::IdReused(_))));
 }

@@ -89,8 +89,8 @@ impl Unflushed {
             (Reply::Committed { seqno, .. }, _) => Ok(committed(&[Effect::Appended(seqno)])),
             (Reply::Truncated { removed, .. }, _) => Ok(committed(&[Effect::Removed(removed)])),
             (Reply::Mismatch { head, .. }, Some(condition)) => Ok(conflict(condition, head, false)),
-            (Reply::Error(error), Some(condition)) if error.is_shard_deleted() => {
-                Ok(conflict(condition, error.deleted_head(), true))
+            (Reply::Error(Error::ShardDeleted { head, .. }), Some(condition)) => {
+                Ok(conflict(condition, Some(head), true))
             }
             (other, _) => Err(other.error().unwrap().clone()),
         };

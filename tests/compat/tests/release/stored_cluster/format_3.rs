@@ -34,7 +34,7 @@ pub(super) fn assert_feed_resumes(dir: &Path, node: &Node) {
 
 /// The node has read its history files, and only `ro2` has read them from the archive.
 pub(super) async fn assert_history_was_read(node: &Node) {
-    let history = node.report().await.history.unwrap();
+    let history = node.status().await.history.unwrap();
     assert!(history.read_bytes > 0 && history.corrupt_files == 0, "{}: {history:?}", node.name());
     assert_eq!(history.fetched_bytes > 0, node.name() == "ro2", "{}: {history:?}", node.name());
 }

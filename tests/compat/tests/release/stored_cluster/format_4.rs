@@ -19,7 +19,7 @@ const ERASURE: Lsn = Lsn::new(244_216);
 
 pub(super) async fn assert_idle_shards_and_removals(node: &Node) {
     let report = node
-        .until_report("shards are idle", |report| {
+        .until("shards are idle", |report| {
             report.history.as_ref().is_some_and(|history| history.idle_shards > 0)
         })
         .await;

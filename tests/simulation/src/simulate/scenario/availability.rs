@@ -1,7 +1,7 @@
 //! Describes the injected faults, for the shared decision whether the cluster must serve.
 
 use headwater_harness::{Ability, Conditions, FaultTestbed};
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 
 use super::doubt::log_end;
 use super::faults::Fault;
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// F17. Without elections, a torn log moves the role away from the `earlier` RW and back. Returns the node that has it now.
-    pub(super) fn expected_rw(&self, earlier: usize, reports: &[NodeReport]) -> usize {
+    pub(super) fn expected_rw(&self, earlier: usize, reports: &[NodeStatus]) -> usize {
         let latest = reports.iter().filter_map(log_end).max_by_key(|end| end.epoch);
         let Some(latest) = latest.filter(|_| !self.has_elections()) else { return earlier };
         let mut members = reports.iter().flat_map(|report| &report.members.nodes);

@@ -1,7 +1,7 @@
 //! Notices whether the ROs that a commit needs are catching up. With a slow disk, that can take minutes (H6).
 
 use headwater_protocol::Lsn;
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 
 /// The progress of the ROs during one outage.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     /// Returns whether the best `needed` ROs that are attached have come closer to the target.
-    pub(super) fn has_advanced(&mut self, reports: &[NodeReport], needed: usize) -> bool {
+    pub(super) fn has_advanced(&mut self, reports: &[NodeStatus], needed: usize) -> bool {
         let Some(rw) = reports.iter().max_by_key(|report| report.positions.visible) else { return false };
         let Some(committed) = rw.positions.visible else { return false };
         let target = *self.target.get_or_insert(committed);

@@ -32,7 +32,7 @@ impl Cluster {
     pub(super) async fn roll_back_cluster(&mut self) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot roll the cluster back: {error}");
         let copy = |node: usize| PathBuf::from(format!("copy-{node}"));
-        let epoch = self.nodes[0].report().await.epoch;
+        let epoch = self.nodes[0].status().await.epoch;
         (0..NODES).for_each(|node| self.kill(node));
         let back_up = if self.chance.bool() { copy_all } else { snapshot_all };
         for node in 0..NODES {

@@ -144,7 +144,7 @@ impl Cluster {
         tokio::time::sleep(SCRUB).await;
         for victim in victims {
             let is_repaired =
-                async || (self.nodes[victim].report().await.history?.corrupt_files == 0).then_some(());
+                async || (self.nodes[victim].status().await.history?.corrupt_files == 0).then_some(());
             eventually("the history files are repaired", is_repaired).await;
         }
         Ok(())

@@ -9,13 +9,12 @@ use std::path::Path;
 use headwater_harness::{Conditions, LogEvidence, files_with_extension, health};
 use headwater_protocol::Lsn;
 use headwater_protocol::replication::Member;
-use headwater_protocol::status::{LogPosition, NodeReport};
+use headwater_protocol::status::{LogPosition, NodeStatus};
 use tracing::info;
 
 use super::faults::Fault;
 use super::{Cluster, NODES};
 use crate::kernel;
-use crate::simulate::features::Feature;
 
 // From `docs/internals/formats.md`.
 const SEGMENT_HEADER_BYTES: usize = 4096;
@@ -58,16 +57,16 @@ fn first_sentinel(data_dir: &Path) -> Option<Lsn> {
     None
 }
 
-pub(super) fn log_end(report: &NodeReport) -> Option<LogPosition> {
-    report.failover.as_ref()?.epochs.last().copied()
+pub(super) fn log_end(report: &NodeStatus) -> Option<LogPosition> {
+    report.failover.epochs.last().copied()
 }
 
 /// Whether the last RW has recorded that the members without a report confirmed nothing after `best`.
-fn has_absence_of_others(reports: &[NodeReport], best: LogPosition) -> bool {
+fn has_absence_of_others(reports: &[NodeStatus], best: LogPosition) -> bool {
     let is_present = |member: &Member| reports.iter().any(|report| report.node == member.node);
     let knows_no_later_epoch = reports.iter().all(|report| report.members.epoch <= best.epoch);
-    let covers_others = |report: &NodeReport| {
-        let Some(absence) = report.failover.as_ref().and_then(|failover| failover.absence.as_ref()) else {
+    let covers_others = |report: &NodeStatus| {
+        let Some(absence) = report.failover.absence.as_ref() else {
             return false;
         };
         let is_covered = |member: &Member| is_present(member) || absence.nodes.contains(&member.node);
@@ -90,15 +89,14 @@ impl Cluster {
         }
         let mut reports = Vec::new();
         for &node in group {
-            let Ok(report) = health::report(&self.nodes[node]).await else { return false };
+            let Ok(report) = health::status(&self.nodes[node]).await else { return false };
             reports.push(report);
         }
         let Some(best) = reports.iter().filter_map(log_end).max_by_key(|end| (end.epoch, end.lsn)) else {
             return false;
         };
-        // The RW has had time to record that the third member confirmed nothing. Older log formats have no such record.
-        let must_have_absence =
-            faults == [Fault::BlackoutWhileOneIsDown] && !self.has(Feature::FormatUpgrade);
+        // The RW has had time to record that the third member confirmed nothing.
+        let must_have_absence = faults == [Fault::BlackoutWhileOneIsDown];
         let absence_is_recorded = must_have_absence || has_absence_of_others(&reports, best);
         let knows_no_later_epoch = reports.iter().all(|report| report.members.epoch <= best.epoch);
         let mut logs = Vec::new();
@@ -106,7 +104,7 @@ impl Cluster {
             let end = log_end(report).map_or(Lsn::ZERO, |end| end.lsn);
             let evidence = self.evidence[node];
             info!(node, %end, ?evidence, best = %best.lsn, "checking whether a write is at risk");
-            let doubt = report.failover.as_ref().and_then(|failover| failover.doubt);
+            let doubt = report.failover.doubt;
             logs.push(if doubt >= Some(best.epoch) && evidence.flushed_max > best.lsn {
                 LogEvidence::MayHaveLostWrites
             } else if report.node == best.rw && knows_no_later_epoch {

@@ -22,7 +22,7 @@ impl Cluster {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         let Some(layer) = LayerName::parse(name.trim_end_matches(".offloaded")) else { return };
         for node in &self.nodes {
-            let has_evicted = async || (node.report().await.history?.end >= layer.to).then_some(());
+            let has_evicted = async || (node.status().await.history?.end >= layer.to).then_some(());
             eventually("every node has evicted the damaged file's entries", has_evicted).await;
         }
     }
@@ -30,7 +30,7 @@ impl Cluster {
     /// No fault here corrupts a file, so no crash may look like that (H5).
     pub(super) async fn check_history_files(&mut self) -> Result<(), String> {
         for node in &self.nodes {
-            let history = node.report().await.history.unwrap_or_default();
+            let history = node.status().await.history.unwrap_or_default();
             if history.corrupt_files > 0 {
                 return Err(format!("{} has corrupt history files: {history:?}", node.address()));
             }

@@ -1,40 +1,27 @@
-//! Some seeds bootstrap an older log format, and upgrade it during the faults.
+//! Some seeds start on a log of format 1. In all, every node must end with the current format.
 
-use std::time::Duration;
+use std::path::Path;
 
-use headwater_harness::accidents::Testbed;
-use headwater_protocol::formats::NEWEST;
-use tokio::task::JoinSet;
+use headwater_client::Bytes;
+use headwater_harness::old_log::write_old_log;
+use headwater_protocol::ShardName;
+use headwater_protocol::formats::{FIRST, NEWEST};
 
 use super::Cluster;
-use crate::simulate::features::Feature;
 
-const RETRY: Duration = Duration::from_millis(300);
+/// Writes the log on which the first RW starts. Its entries, which have no LSNs, stay in the state through all faults.
+pub(super) fn write_format_1_log(data_dir: &Path) {
+    let shard = ShardName::new("format-1").expect("the name is valid");
+    write_old_log(data_dir, FIRST, (0..3).map(|seqno| (shard.clone(), Bytes::from(vec![seqno; 100]))));
+}
 
 impl Cluster {
-    /// Repeats the upgrade until it succeeds. The first RW's process refuses it, so it follows a fault.
-    pub(super) fn start_format_upgrade(&self) -> JoinSet<()> {
-        let mut upgrade = JoinSet::new();
-        if self.has(Feature::FormatUpgrade) {
-            let client = self.client();
-            upgrade.spawn(async move {
-                while client.upgrade_format().await.is_err() {
-                    tokio::time::sleep(RETRY).await;
-                }
-            });
-        }
-        upgrade
-    }
-
-    /// Checks that no node has lost the format. Each must have served a strong read since the upgrade.
-    pub(super) async fn check_format(&mut self, is_upgraded: bool) -> Result<(), String> {
-        self.outcome.faults.insert("format-upgrade".into(), is_upgraded.into());
-        if is_upgraded || !self.has(Feature::FormatUpgrade) {
-            for node in &self.nodes {
-                let format = node.report().await.log_format;
-                if format != Some(NEWEST) {
-                    return Err(format!("{} has log format {format:?}", node.address()));
-                }
+    /// Checks that no node has lost the format. Each must have served a strong read.
+    pub(super) async fn check_format(&self) -> Result<(), String> {
+        for node in &self.nodes {
+            let format = node.status().await.log_format;
+            if format != NEWEST {
+                return Err(format!("{} has log format {format}", node.address()));
             }
         }
         Ok(())

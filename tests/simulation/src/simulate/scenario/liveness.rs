@@ -7,7 +7,7 @@ use headwater_client::{Cas, ClientError};
 use headwater_harness::cluster::Node;
 use headwater_harness::load::Load;
 use headwater_harness::{Explanation, FaultTestbed, LivenessCheck, health};
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
 use tracing::info;
@@ -131,10 +131,10 @@ impl Cluster {
     }
 
     /// The statuses of the nodes that respond.
-    async fn log_statuses(&self) -> Vec<NodeReport> {
+    async fn log_statuses(&self) -> Vec<NodeStatus> {
         let mut reports = Vec::new();
         for node in &self.nodes {
-            reports.extend(health::report(node).await.ok());
+            reports.extend(health::status(node).await.ok());
         }
         for report in &reports {
             info!(report.name, ?report.positions, ?report.replicas, ?report.memory, "status during an outage");

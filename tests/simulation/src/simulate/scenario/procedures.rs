@@ -145,7 +145,7 @@ impl Cluster {
             self.spawn(node);
         }
         let rw = heal_until_stable(self, Recovery::Unattended).await?;
-        let report = self.nodes[rw].report().await;
+        let report = self.nodes[rw].status().await;
         let commit = report.commit;
         if commit != Some(self.features.commit) {
             return Err(format!("the commit mode is {commit:?}, but was {}", self.features.commit));
@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     async fn problems(&self) -> Vec<Problem> {
-        cluster_problems(&self.client().reports().await)
+        cluster_problems(&self.client().status().await)
     }
 
     /// Waits until the status has no problems but the `earlier` ones, and those that the scenario has caused.

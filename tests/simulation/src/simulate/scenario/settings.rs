@@ -49,9 +49,6 @@ impl Cluster {
         if self.has(Feature::ElectionTimeout) {
             set("election-timeout", format!("{}ms", ELECTION_TIMEOUT.as_millis()));
         }
-        if self.has(Feature::FormatUpgrade) && self.is_bootstrapping {
-            set("log-format-max", "2".into());
-        }
         set("evict-above", self.evict_above(like).into());
         if let Some(archive) = &self.site.archive {
             set("archive", archive.clone());

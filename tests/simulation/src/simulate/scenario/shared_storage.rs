@@ -74,7 +74,7 @@ impl Cluster {
         loop {
             tokio::time::sleep(OPERATOR_DELAY).await;
             for node in &self.nodes {
-                let error = node.report().await.history.and_then(|history| history.offload_error);
+                let error = node.status().await.history.and_then(|history| history.offload_error);
                 if let Some(object) =
                     error.as_ref().and_then(|error| error.strip_suffix(" is corrupt in the archive"))
                 {

@@ -5,10 +5,11 @@ use std::path::Path;
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_protocol::status::Role;
 use headwater_tests::kit::{ClusterExt, NodeExt, cli, committed, delete_files, shard as name};
+use headwater_tests::old_log::write_old_log;
 use headwater_tests::promotion::promote;
 
 use super::*;
-use crate::fixtures::history::{SHARDS, assert_serves, data, fill};
+use crate::fixtures::history::{SHARDS, assert_serves, data, entries_below, fill};
 
 /// The archive's directories, oldest epoch first.
 fn directories(backup: &Backup) -> Vec<PathBuf> {
@@ -19,7 +20,7 @@ fn directories(backup: &Backup) -> Vec<PathBuf> {
 }
 
 async fn until_archive_error(rw: &Node, text: &str) -> String {
-    let error = async || rw.report().await.archive?.error.filter(|error| error.contains(text));
+    let error = async || rw.status().await.archive?.error.filter(|error| error.contains(text));
     eventually(text, error).await
 }
 
@@ -40,12 +41,21 @@ async fn assert_restored_entries(backup: &Backup, entries: usize) {
 /// A cluster with the seqnos 0..20 that was rolled back, and is stopped. Its abandoned branch has archived entries up to
 /// seqno 200, with the LSNs that [`fill`] gives them but other data. Also returns that branch's directory.
 async fn rolled_back(backup: &Backup, format: &str) -> (Cluster, PathBuf) {
-    let mut cluster =
-        start(backup, |rw| rw.set("log-format-max", format).set("log-keep-bytes", "1GiB")).await;
+    let mut cluster = start(backup, |rw| rw.set("log-keep-bytes", "1GiB")).await;
     cluster.history().waive("the test rolls the log back");
-    fill(&cluster, 0..20).await;
-    archived(&cluster.rw).await;
-    cluster.rw.kill();
+    if format == "4" {
+        fill(&cluster, 0..20).await;
+        archived(&cluster.rw).await;
+        cluster.rw.kill();
+    } else {
+        // The epoch that raises the format has no id, so both branches get the same one.
+        cluster.rw.kill();
+        for dir in [cluster.rw.data_dir(), backup.place.clone().into()] {
+            fs::remove_dir_all(&dir).unwrap();
+            fs::create_dir(&dir).unwrap();
+        }
+        write_old_log(&cluster.rw.data_dir(), 3, entries_below(20));
+    }
     let copy = cluster.dir.path().join("copy");
     copy_all(&cluster.rw.data_dir(), &copy).unwrap();
     cluster.rw.start().await;
@@ -101,7 +111,7 @@ async fn a_rollback_serves_its_own_entries_until_an_operator_removes_the_other_b
             .await;
         assert_serves(node, 0..300).await;
     }
-    let is_resolved = async || cluster.rw.report().await.archive?.error.is_none().then_some(());
+    let is_resolved = async || cluster.rw.status().await.archive?.error.is_none().then_some(());
     eventually("the divergence ends", is_resolved).await;
     backup.checkpoint_after(&cluster.rw, Lsn::ZERO).await;
     backup.verify(0).await;

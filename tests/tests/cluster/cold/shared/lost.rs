@@ -97,7 +97,7 @@ async fn h7_losing_the_only_offloaded_file_stops_no_offload_checkpoint_or_join()
     let scan = lagging.direct().await.scan(&name(last), seqno(21), 1, Strong, PATIENCE).await.unwrap();
     assert_entries(last, &scan.entries, 21..22);
     lagging.logged("continuing without history that the RW has lost").await;
-    assert!(cluster.rw.report().await.archive.unwrap().error.is_some());
+    assert!(cluster.rw.status().await.archive.unwrap().error.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +151,7 @@ async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file()
     ro.attached().await;
     assert_lacks(&ro, "a", &[0], end - 1..end).await;
     assert_feed_fails(&ro).await;
-    assert!(ro.report().await.problems().iter().any(|problem| problem.kind == ProblemKind::HistoryCorrupt));
+    assert!(ro.status().await.problems().iter().any(|problem| problem.kind == ProblemKind::HistoryCorrupt));
     let bounds = writer.bounds(&[name("a")], Strong).await.unwrap().shards;
     assert_eq!(embedded.bounds(&[name("a")], Strong).await.unwrap().shards, bounds);
     assert_eq!(ro.client(PATIENCE).await.bounds(&[name("a")], Strong).await.unwrap().shards, bounds);
@@ -179,7 +179,7 @@ async fn h7_replicas_without_a_disk_join_without_the_entries_of_a_corrupt_file()
     for shard in SHARDS {
         writer.truncate(&name(shard), seqno(end)).await.unwrap();
     }
-    ro.until_report("the problem ends", |report| report.history.is_none()).await;
+    ro.until("the problem ends", |report| report.history.is_none()).await;
     assert_serves(&ro, end..end + 2).await;
 }
 

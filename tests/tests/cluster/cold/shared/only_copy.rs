@@ -204,7 +204,7 @@ async fn f19_files_that_no_client_reads_are_repaired_on_the_disk_and_in_the_arch
     until(&full, "it has several files", |status| status.files > 1).await;
     let assert_repairs = async |node: &Node| {
         node.logged("history file repaired").await;
-        assert_eq!(node.report().await.health.unwrap().scrub_corruptions, Some(1));
+        assert_eq!(node.status().await.health.scrub_corruptions, Some(1));
         assert_serves(node, 0..200).await;
     };
     corrupt_first_file(&full);

@@ -3,7 +3,7 @@
 use std::env;
 
 use headwater_client::Connection;
-use headwater_protocol::status::NodeReport;
+use headwater_protocol::status::NodeStatus;
 use headwater_protocol::{Consistency, ShardName};
 use headwater_tests::cluster::PATIENCE;
 use serde_json::json;
@@ -58,20 +58,11 @@ async fn assert_shards(site: &mut Site, prefix: &str, count: usize) {
     assert_eq!(listed["shards"].as_array().unwrap().len(), count);
 }
 
-async fn rw_report(site: &mut Site) -> NodeReport {
+async fn rw_report(site: &mut Site) -> NodeStatus {
     site.until("there is one RW", |status| status.rw().cloned()).await
 }
 
-async fn heads_fill_the_quota_in_format_3(site: &mut Site) {
-    let count = fill_with_shards(site, "heads/").await;
-    assert_eq!(rw_report(site).await.log_format, Some(3));
-    let upgrade_notes = Section::new("../reference/compatibility.md", "Log format 4");
-    site.run(upgrade_notes.code("headwater upgrade-format")).await;
-    site.assert_healthy().await;
-    assert_shards(site, "heads/", count).await;
-}
-
-async fn names_fill_the_quota_in_format_4(site: &mut Site) {
+async fn names_fill_the_quota(site: &mut Site) {
     let count = fill_with_shards(site, "names/").await;
     let report = rw_report(site).await;
     assert!(report.history.as_ref().unwrap().entries > report.entries / 2);
@@ -140,14 +131,12 @@ async fn connections_are_rejected(site: &mut Site) {
 #[tokio::test]
 async fn memory_is_freed_or_added_and_connections_are_allowed() {
     let connections_max = CONNECTIONS_MAX.to_string();
-    let settings = [("memory_quota", QUOTA), ("log_format_max", "3"), ("connections_max", &connections_max)];
+    let settings = [("memory_quota", QUOTA), ("connections_max", &connections_max)];
     let Some(mut site) = Site::open(&settings).await else { return };
-    // From the next restart, the cluster does not evict, and is like one that was upgraded with log format 3.
+    // From the next restart, the cluster does not evict.
     site.set_everywhere("evict_above", runbook().code("off"));
-    site.nodes.iter_mut().for_each(|node| node.unset("log_format_max"));
     connections_are_rejected(&mut site).await;
     eviction_is_off(&mut site).await;
-    heads_fill_the_quota_in_format_3(&mut site).await;
-    names_fill_the_quota_in_format_4(&mut site).await;
+    names_fill_the_quota(&mut site).await;
     an_ro_is_too_small(&mut site).await;
 }

@@ -1,6 +1,6 @@
 //! What `headwater status`, the probes and the logs of a [`Site`] show.
 
-use headwater_protocol::status::{NodeReport, Role};
+use headwater_protocol::status::{NodeStatus, Role};
 use serde_json::Value;
 
 use super::site::Site;
@@ -11,18 +11,18 @@ const POLL: &str = "command headwater --secret-file /etc/headwater/secret status
 
 pub(super) struct Status {
     /// The nodes that have responded.
-    pub(super) nodes: Vec<NodeReport>,
+    pub(super) nodes: Vec<NodeStatus>,
     pub(super) problems: Vec<Value>,
 }
 
 impl Status {
     /// The RW, if there is exactly one.
-    pub(super) fn rw(&self) -> Option<&NodeReport> {
+    pub(super) fn rw(&self) -> Option<&NodeStatus> {
         let mut rws = self.nodes.iter().filter(|node| node.role == Role::Rw);
         rws.next().filter(|_| rws.next().is_none())
     }
 
-    pub(super) fn node(&self, address: &str) -> Option<&NodeReport> {
+    pub(super) fn node(&self, address: &str) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| node.address == address)
     }
 
@@ -31,7 +31,7 @@ impl Status {
     }
 }
 
-pub(super) fn has_problem(node: &NodeReport, problem: &str) -> bool {
+pub(super) fn has_problem(node: &NodeStatus, problem: &str) -> bool {
     node.problems().iter().any(|found| found.kind.name() == problem)
 }
 

@@ -187,7 +187,7 @@ impl Store {
             "peak_bytes": process::proc_bytes(&format!("/proc/{}/status", rw.pid()), "VmHWM:")?,
             "retries": self.writer.retries.load(Relaxed),
             "disk_bytes": files::disk_bytes(&rw.data_dir()),
-            "history": rw.report().await.history,
+            "history": rw.status().await.history,
             "checkpoint_bytes": last.clone().sum::<u64>().checked_div(last.len() as u64),
             "all_checkpoints_bytes": Vec::from_iter(self.checkpoints.values()),
         }))

@@ -30,13 +30,13 @@ pub(super) async fn measure(run: &mut Run, args: &Args, store: &mut Store) -> Re
             "max-age" => policy.with_max_age(age(&client, store, entries).await?),
             _ => policy,
         };
-        let before = store.cluster.rw().report().await.retention.unwrap_or_default();
+        let before = store.cluster.rw().status().await.retention.unwrap_or_default();
         client.set_retention(&policy).await?;
         let mut figures =
             writes::round(store, Schedule { warmup: Duration::ZERO, measured: 4 * args.seconds, rate: None })
                 .await;
         client.remove_retention("").await?;
-        let after = store.cluster.rw().report().await;
+        let after = store.cluster.rw().status().await;
         figures["live_bytes"] = json!(after.entries * store.data.entry_bytes as u64);
         figures["disk_bytes"] = store.storage().await?["disk_bytes"].take();
         let after = after.retention.unwrap_or_default();

@@ -104,7 +104,7 @@ async fn join_and_restart(cluster: &Cluster<'_>, ro: &mut Node) -> Result<Value>
         "join": join,
         "indexes_s": began.elapsed().as_secs_f64(),
         "disk_bytes": files::disk_bytes(&ro.data_dir()),
-        "history": ro.report().await.history,
+        "history": ro.status().await.history,
         "peak_bytes": process::proc_bytes(&format!("/proc/{}/status", ro.pid()), "VmHWM:")?,
     });
     ro.kill();
@@ -139,7 +139,7 @@ async fn first_read(cluster: &Cluster<'_>, ro: &mut Node) -> Result<Value> {
 
 async fn reads(run: &mut Run, cluster: &Cluster<'_>, ro: &Node, route: &str, rounds: usize) -> Result {
     let (data, scanner) = (cluster.store.data, Scanner::headwater(ro.address()).await?);
-    let fetched_kib = async || ro.report().await.history.unwrap_or_default().fetched_bytes >> 10;
+    let fetched_kib = async || ro.status().await.history.unwrap_or_default().fetched_bytes >> 10;
     run.rounds(&[case("scans", route, rounds, ())], async |(), _| {
         cluster.uncache(ro)?;
         let (before, reads) = (fetched_kib().await, scanner.round(data, SCANS_PER_ROUND).await?);

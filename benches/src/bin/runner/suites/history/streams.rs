@@ -84,7 +84,7 @@ pub(super) fn main(args: &Args, streams: NonZeroU64) -> Result {
 pub(super) async fn until_quiet(node: &Node) {
     let mut written = None;
     loop {
-        let now = node.report().await.history.unwrap_or_default().written_bytes;
+        let now = node.status().await.history.unwrap_or_default().written_bytes;
         if written.replace(now) == Some(now) {
             return;
         }
@@ -97,7 +97,7 @@ pub(super) fn bytes_read(pid: u32) -> Result<u64> {
 }
 
 async fn bulk_reads(run: &mut Run, node: &Node, streams: u64) -> Result {
-    let needed = node.report().await.history.unwrap_or_default().data_bytes;
+    let needed = node.status().await.history.unwrap_or_default().data_bytes;
     if needed == 0 {
         return Err("no entry was evicted: raise --streams, or lower --quota-mib".into());
     }
@@ -164,22 +164,21 @@ async fn max_age(run: &mut Run, args: &Args) -> Result {
     let rw = cluster.store.cluster.rw();
     sleep(Duration::from_secs(2)).await;
     let client = connect(Options { nodes: vec![rw.address().into()], ..Options::default() }).await;
-    let before = rw.report().await.history.unwrap_or_default();
+    let before = rw.status().await.history.unwrap_or_default();
     for pass in 1..=PASSES {
-        let passes = rw.report().await.retention.unwrap_or_default().passes;
+        let passes = rw.status().await.retention.unwrap_or_default().passes;
         // A pass starts a second after its policy was set.
         let age = began.elapsed() + Duration::from_secs(1) - step * pass;
         client.set_retention(&RetentionPolicy::new("").with_max_age(age)).await?;
-        rw.until_report("a pass has ended", |report| {
+        rw.until("a pass has ended", |report| {
             report.retention.as_ref().is_some_and(|now| now.passes > passes)
         })
         .await;
     }
     // The heads remain, and each version of the policy.
-    rw.until_report("all has expired", |report| report.entries <= args.shards.get() + u64::from(PASSES))
-        .await;
+    rw.until("all has expired", |report| report.entries <= args.shards.get() + u64::from(PASSES)).await;
     until_quiet(rw).await;
-    let bytes = rw.report().await.history.unwrap_or_default().fetched_bytes - before.fetched_bytes;
+    let bytes = rw.status().await.history.unwrap_or_default().fetched_bytes - before.fetched_bytes;
     run.record(Sample::new(
         "max-age",
         "Headwater",

@@ -10,7 +10,7 @@ use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::eventually;
 use headwater_harness::files::{copy_all, snapshot_all};
 use headwater_harness::snapshot::Snapshot;
-use headwater_protocol::status::{NodeReport, ProblemKind};
+use headwater_protocol::status::{NodeStatus, ProblemKind};
 use headwater_protocol::{CommitMode, Epoch, Lsn};
 use tokio::time::timeout;
 use tracing::info;
@@ -92,9 +92,9 @@ impl Backup {
 
     /// F11. Whether the new RW, with this `report`, lacks a record that is torn in a snapshot of the original RW's disk. If ROs
     /// acknowledge from memory, no disk shows whether that write was acknowledged.
-    pub(super) fn lacks_torn_record(&self, report: &NodeReport) -> bool {
+    pub(super) fn lacks_torn_record(&self, report: &NodeStatus) -> bool {
         let is_from_memory = matches!(report.commit, Some(CommitMode::Received(_) | CommitMode::Applied(_)));
-        let mut ends = report.failover.iter().flat_map(|failover| &failover.epochs);
+        let mut ends = report.failover.epochs.iter();
         self.source == Source::AllDisks
             && self.is_snapshot
             && is_from_memory
@@ -154,7 +154,7 @@ impl Cluster {
         let durable = client.position();
         let durable_entries = ledger.acknowledged();
         let rw = self.rw().await.ok_or("the cluster has no RW")?;
-        let epoch = self.nodes[rw].report().await.epoch;
+        let epoch = self.nodes[rw].status().await.epoch;
         self.until_source_has(source, durable).await;
 
         if source == Source::ArchiveAtLsn {
@@ -196,7 +196,7 @@ impl Cluster {
 
     async fn until_source_has(&self, source: Source, lsn: Lsn) {
         let has_lsn = async || {
-            let rw = self.nodes[self.rw().await?].report().await;
+            let rw = self.nodes[self.rw().await?].status().await;
             let has_lsn = match source {
                 Source::AllDisks => true,
                 Source::Directory(_) => {

@@ -55,7 +55,7 @@ impl Cluster<'_> {
 
     /// Waits for the uploads, and deletes the archived log and checkpoints that the latest state does not need.
     pub(crate) async fn prune(&self) -> Result {
-        let offloaded = self.store.cluster.rw().until_report("it has offloaded all files", |report| {
+        let offloaded = self.store.cluster.rw().until("it has offloaded all files", |report| {
             report.positions.archived >= report.positions.visible
                 && report.history.as_ref().is_none_or(|history| history.files == 0)
         });

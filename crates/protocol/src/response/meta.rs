@@ -2,9 +2,9 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::response::{Response, WITH_META};
+use super::codec::WITH_META;
+use super::{Response, count};
 use crate::frame::{Envelope, put_frame_start};
-use crate::response::{self as v1, count};
 use crate::wire::Fields;
 use crate::{EntryMeta, Malformed, PackedMeta};
 
@@ -21,10 +21,8 @@ impl Response {
     /// The number of entries or shards, if this kind of response can have metadata.
     fn meta_count(&self) -> Option<usize> {
         match self {
-            Response::V1(v1::Response::Head { entry, .. }) => Some(entry.iter().len()),
-            Response::V1(v1::Response::Scan { entries, .. } | v1::Response::Watched { entries, .. }) => {
-                Some(entries.len())
-            }
+            Response::Head { entry, .. } => Some(entry.iter().len()),
+            Response::Scan { entries, .. } | Response::Watched { entries, .. } => Some(entries.len()),
             Response::Heads { shards, .. } => Some(shards.len()),
             Response::Changed { shards, .. } => Some(shards.len()),
             _ => None,

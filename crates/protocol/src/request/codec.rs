@@ -1,159 +1,32 @@
-//! Requests of protocol version 2.
+//! The encoding of requests.
+
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::{Request, RequestFrame};
 use crate::commit::{Commit, Condition, Operation};
-use crate::feed::{FeedStart, codec as feed};
+use crate::feed::codec as feed;
 use crate::forwarding::Hop;
 use crate::frame::put_frame_start;
 use crate::limits::{COMMIT_CONDITIONS_MAX, COMMIT_OPERATIONS_MAX, HEADS_MAX};
-use crate::request::kind::WITH_META;
-use crate::request::{self as v1, commit_mode, consistency, own, put_commit_mode, put_consistency, put_data};
 use crate::request_id::WriteAttempt;
 use crate::response::count;
 use crate::retention::RetentionPolicy;
 use crate::shard_write::ShardWrite;
 use crate::wire::{Fields, put_name, put_optional_seqno, put_text};
-use crate::{CommitMode, Consistency, Lsn, Malformed, ShardName};
+use crate::{CommitMode, Consistency, Lsn, Malformed};
 
-/// A request with its id and deadline.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RequestFrame {
-    /// Chosen by the client and echoed in the response; unique among a connection's requests in flight.
-    pub id: u64,
-    /// The timeout in ms from the request's arrival at the node; 0 selects the node's default.
-    pub deadline_ms: u32,
-    /// The operation.
-    pub request: Request,
-}
-
-/// Any request. Each can also get a version 1 error as its response.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Request {
-    /// A request of version 1, with the same encoding.
-    V1(v1::Request),
-    /// An atomic commit. The response is [`Response::Commit`](super::Response::Commit).
-    Commit {
-        /// The conditions and operations.
-        commit: Commit,
-        /// The commit mode; `None` selects the RW's default.
-        mode: Option<CommitMode>,
-    },
-    /// The state of several shards at one LSN. The response is [`Response::Heads`](super::Response::Heads).
-    Heads {
-        /// Up to [`HEADS_MAX`] shards.
-        shards: Vec<ShardName>,
-        /// Whether to return each head's data. The request then fails if their total
-        /// size exceeds [`HEADS_BYTES_MAX`](crate::limits::HEADS_BYTES_MAX).
-        with_data: bool,
-        /// The consistency level.
-        consistency: Consistency,
-    },
-    /// A shard's last entries, ascending. The response is a version 1 scan, whose `more` says that a limit
-    /// left out earlier entries.
-    Tail {
-        /// The shard.
-        shard: ShardName,
-        /// The maximum number of entries.
-        limit: u32,
-        /// The maximum data size. The head is returned whatever its size.
-        bytes_max: u32,
-        /// The consistency level.
-        consistency: Consistency,
-    },
-    /// Bounds and sizes of shards, in name order. The response is [`Response::List`](super::Response::List).
-    List {
-        /// The prefix of the names; empty for all.
-        prefix: String,
-        /// Names after this one; empty for the first page.
-        after: String,
-        /// The maximum number of shards.
-        limit: u32,
-        /// Whether to include tombstones.
-        with_deleted: bool,
-        /// The consistency level.
-        consistency: Consistency,
-    },
-    /// The state of every shard with a prefix, and then of each that changes, as a stream of
-    /// [`Response::Changed`](super::Response::Changed). It ends like a version 1 watch.
-    WatchPrefix {
-        /// The prefix of the names; empty for all.
-        prefix: String,
-    },
-    /// A head, scan, tail, heads, watch or prefix watch whose responses may be
-    /// [`Response::WithMeta`](super::Response::WithMeta). A node refuses any other. It needs
-    /// [version 3](super::META_VERSION). Wrapping it again does not change its encoding.
-    WithMeta(Box<Request>),
-    /// The changes under a prefix in commit order, as a stream of [`Response::Feed`](super::Response::Feed). It needs
-    /// [version 3](super::META_VERSION), and ends like a version 1 watch.
-    Feed {
-        /// The prefix of the names; empty for all.
-        prefix: String,
-        /// Where it starts.
-        start: Box<FeedStart>,
-        /// How current the node must be at the start.
-        consistency: Consistency,
-    },
-    /// Replaces the retention policy of a prefix. The response is that of a commit, without effects if nothing changed. It
-    /// needs [version 3](super::META_VERSION).
-    SetRetention {
-        /// The policy.
-        policy: Box<RetentionPolicy>,
-        /// The commit mode; `None` selects the RW's default.
-        mode: Option<CommitMode>,
-    },
-    /// Like [`Request::SetRetention`], to remove a policy.
-    RemoveRetention {
-        /// The policy's prefix.
-        prefix: String,
-        /// The commit mode; `None` selects the RW's default.
-        mode: Option<CommitMode>,
-    },
-    /// The policies that concern the user's shards. The response is [`Response::Retention`](super::Response::Retention).
-    /// It needs [version 3](super::META_VERSION).
-    /// From version 4 on, [`Request::WithMeta`] adds their tombstone ages.
-    Retention {
-        /// The consistency level.
-        consistency: Consistency,
-    },
-    /// A write to one shard. The response is a version 1 `Committed` or `Truncated`, or a commit's conflict. It needs
-    /// [version 4](super::IDS_VERSION).
-    WriteShard {
-        /// The write.
-        write: ShardWrite,
-        /// The commit mode; `None` selects the RW's default.
-        mode: Option<CommitMode>,
-    },
-    /// A write with a request id. Its response may be a [`Response::Recorded`](super::Response::Recorded). It needs
-    /// [version 4](super::IDS_VERSION), and cannot be nested.
-    WithId(Box<(WriteAttempt, Request)>),
-    /// The end of the RW's log, for [`WriteAttempt::since`]. The response is that of a commit without effects. It needs
-    /// [version 4](super::IDS_VERSION).
-    LogEnd,
-    /// A feed or a prefix watch with [marks](super::Response::Mark). A connection can have one. It needs access to the
-    /// whole prefix, and [version 4](super::IDS_VERSION).
-    View {
-        /// The prefix of the names; empty for all.
-        prefix: String,
-        /// Where the feed starts; `None` selects a prefix watch.
-        start: Option<Box<FeedStart>>,
-        /// How current the node must be at the start.
-        consistency: Consistency,
-    },
-    /// Requests a mark from the connection's view, which ends if the node cannot meet the level (V3). One can be in
-    /// flight. The mark has the id of either request.
-    Sync {
-        /// How current the mark must be.
-        consistency: Consistency,
-        /// A strong mark has at least this LSN, if that has committed.
-        floor: Lsn,
-    },
-    /// A write, with or without an id, or a [`Request::LogEnd`], on its way to the RW. The response is that of the plain
-    /// request. Send it only to a node that [reports](crate::status::HealthStatus::forwards_writes) that it accepts it.
-    #[doc(hidden)]
-    Forwarded(Box<(Hop, Request)>),
-}
-
+pub(super) const HEAD: u8 = 1;
+pub(super) const SCAN: u8 = 2;
+const SHARDS: u8 = 3;
+const COMPARE_AND_SET: u8 = 4;
+const BEGIN: u8 = 5;
+const TRUNCATE: u8 = 6;
+const WATCH: u8 = 7;
+const UNWATCH: u8 = 8;
+const STATUS: u8 = 9;
+const ORDER: u8 = 10;
 const COMMIT: u8 = 11;
 const HEADS: u8 = 12;
 const TAIL: u8 = 13;
@@ -169,22 +42,13 @@ const LOG_END: u8 = 22;
 const VIEW: u8 = 23;
 const SYNC: u8 = 24;
 const FORWARDED: u8 = 25;
-
-impl From<v1::Request> for Request {
-    fn from(request: v1::Request) -> Request {
-        Request::V1(request)
-    }
-}
+/// The bit that requests entry metadata.
+pub(super) const WITH_META: u8 = 64;
 
 impl RequestFrame {
     /// Creates a frame.
     pub fn new(id: u64, deadline_ms: u32, request: Request) -> RequestFrame {
         RequestFrame { id, deadline_ms, request }
-    }
-
-    /// Whether frames of this kind are newer than version 1.
-    pub const fn is_new(kind: u8) -> bool {
-        matches!(kind, COMMIT..=FORWARDED)
     }
 
     /// The kind of the request that a [`Request::WithMeta`] of this kind wraps. Other kinds are unchanged.
@@ -193,107 +57,12 @@ impl RequestFrame {
     }
 
     /// Appends the frame to `out`. The caller must have checked the request's limits.
-    pub fn encode(self, out: &mut BytesMut) {
-        let RequestFrame { id, deadline_ms, request } = self;
-        let start = out.len();
-        let begin = |out: &mut BytesMut, kind: u8| {
-            put_frame_start(out, kind, id, 0);
-            out.put_u32_le(deadline_ms);
-        };
-        match request {
-            Request::V1(request) => return v1::RequestFrame { id, deadline_ms, request }.encode(out),
-            Request::WithMeta(request) => {
-                RequestFrame { id, deadline_ms, request: *request }.encode(out);
-                out[start + 4] |= WITH_META;
-            }
-            Request::WithId(parts) => {
-                let (attempt, request) = *parts;
-                return RequestFrame { id, deadline_ms, request }.encode_with_id(&attempt, out);
-            }
-            Request::Forwarded(parts) => {
-                let (hop, request) = *parts;
-                RequestFrame { id, deadline_ms, request }.encode(out);
-                return wrap(out, start, FORWARDED, |out| hop.put(out));
-            }
-            Request::LogEnd => begin(out, LOG_END),
-            Request::WriteShard { write, mode } => {
-                begin(out, WRITE_SHARD);
-                put_commit_mode(out, mode);
-                write.put(out);
-            }
-            Request::Commit { commit, mode } => {
-                begin(out, COMMIT);
-                put_commit_mode(out, mode);
-                out.reserve(commit.bytes());
-                out.put_u32_le(count(commit.conditions.len()));
-                commit.conditions.iter().for_each(|condition| put_condition(out, condition));
-                out.put_u32_le(count(commit.operations.len()));
-                commit.operations.iter().for_each(|operation| put_operation(out, operation));
-            }
-            Request::Heads { shards, with_data, consistency } => {
-                begin(out, HEADS);
-                put_consistency(out, consistency);
-                out.put_u8(with_data.into());
-                out.put_u32_le(count(shards.len()));
-                shards.iter().for_each(|shard| put_name(out, shard));
-            }
-            Request::Tail { shard, limit, bytes_max, consistency } => {
-                begin(out, TAIL);
-                put_consistency(out, consistency);
-                put_name(out, &shard);
-                out.put_u32_le(limit);
-                out.put_u32_le(bytes_max);
-            }
-            Request::List { prefix, after, limit, with_deleted, consistency } => {
-                begin(out, LIST);
-                put_consistency(out, consistency);
-                put_text(out, &prefix);
-                put_text(out, &after);
-                out.put_u32_le(limit);
-                out.put_u8(with_deleted.into());
-            }
-            Request::Feed { prefix, start, consistency } => {
-                begin(out, FEED);
-                put_consistency(out, consistency);
-                put_text(out, &prefix);
-                feed::put_start(out, &start);
-            }
-            Request::View { prefix, start, consistency } => {
-                begin(out, VIEW);
-                put_consistency(out, consistency);
-                put_text(out, &prefix);
-                out.put_u8(start.is_some().into());
-                start.iter().for_each(|start| feed::put_start(out, start));
-            }
-            Request::Sync { consistency, floor } => {
-                begin(out, SYNC);
-                put_consistency(out, consistency);
-                out.put_u64_le(floor.get());
-            }
-            Request::SetRetention { policy, mode } => {
-                begin(out, SET_RETENTION);
-                put_commit_mode(out, mode);
-                policy.put(out);
-            }
-            Request::RemoveRetention { prefix, mode } => {
-                begin(out, REMOVE_RETENTION);
-                put_commit_mode(out, mode);
-                put_text(out, &prefix);
-            }
-            Request::Retention { consistency } => {
-                begin(out, RETENTION);
-                put_consistency(out, consistency);
-            }
-            Request::WatchPrefix { prefix } => {
-                begin(out, WATCH_PREFIX);
-                put_text(out, &prefix);
-            }
-        }
-        set_length(out, start);
+    pub fn encode(&self, out: &mut BytesMut) {
+        encode(&self.request, self.id, self.deadline_ms, out);
     }
 
     /// Encodes the request as a [`Request::WithId`] of it.
-    pub fn encode_with_id(self, attempt: &WriteAttempt, out: &mut BytesMut) {
+    pub fn encode_with_id(&self, attempt: &WriteAttempt, out: &mut BytesMut) {
         let start = out.len();
         self.encode(out);
         wrap(out, start, WITH_ID, |out| attempt.put(out));
@@ -342,16 +111,47 @@ impl RequestFrame {
             let plain = RequestFrame::decode(RequestFrame::plain_kind(kind), id, body)?;
             return Ok(RequestFrame { request: Request::WithMeta(Box::new(plain.request)), ..plain });
         }
-        if !RequestFrame::is_new(kind) {
-            let v1::RequestFrame { id, deadline_ms, request } = v1::RequestFrame::decode(kind, id, body)?;
-            return Ok(RequestFrame { id, deadline_ms, request: Request::V1(request) });
-        }
         if matches!(kind, WITH_ID | FORWARDED) {
             return RequestFrame::decode_wrapped(kind, id, body);
         }
         let mut f = Fields(body);
         let deadline_ms = f.u32()?;
         let request = match kind {
+            HEAD => {
+                let consistency = consistency(&mut f)?;
+                Request::Head { shard: f.name()?, consistency }
+            }
+            SCAN => {
+                let consistency = consistency(&mut f)?;
+                Request::Scan {
+                    shard: f.name()?,
+                    from: f.seqno()?,
+                    limit: f.u32()?,
+                    bytes_max: f.u32()?,
+                    consistency,
+                }
+            }
+            SHARDS => {
+                let consistency = consistency(&mut f)?;
+                Request::Shards { prefix: f.text()?, after: f.text()?, limit: f.u32()?, consistency }
+            }
+            COMPARE_AND_SET => {
+                let commit = commit_mode(&mut f)?;
+                let (shard, expected, data) = (f.name()?, f.optional_seqno()?, own(&f.data()?));
+                Request::CompareAndSet { shard, expected, data, commit }
+            }
+            BEGIN => {
+                let commit = commit_mode(&mut f)?;
+                Request::Begin { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?), commit }
+            }
+            TRUNCATE => {
+                let commit = commit_mode(&mut f)?;
+                Request::Truncate { shard: f.name()?, cut: f.seqno()?, commit }
+            }
+            WATCH => Request::Watch { shard: f.name()?, from: f.seqno()? },
+            UNWATCH => Request::Unwatch { watch: f.u64()? },
+            STATUS => Request::Status,
+            ORDER => Request::Order(own(&f.data()?)),
             COMMIT => {
                 let mode = commit_mode(&mut f)?;
                 let conditions = items(&mut f, COMMIT_CONDITIONS_MAX, condition)?;
@@ -396,11 +196,164 @@ impl RequestFrame {
                 start: f.flag()?.then(|| feed::start(&mut f)).transpose()?.map(Box::new),
             },
             SYNC => Request::Sync { consistency: consistency(&mut f)?, floor: f.lsn()? },
-            _ => Request::WatchPrefix { prefix: f.text()? },
+            WATCH_PREFIX => Request::WatchPrefix { prefix: f.text()? },
+            code => return Err(Malformed::Unknown { what: "request", code: code.into() }),
         };
         f.end()?;
         Ok(RequestFrame { id, deadline_ms, request })
     }
+}
+
+fn encode(request: &Request, id: u64, deadline_ms: u32, out: &mut BytesMut) {
+    let start = out.len();
+    let begin = |out: &mut BytesMut, kind: u8| {
+        put_frame_start(out, kind, id, 0);
+        out.put_u32_le(deadline_ms);
+    };
+    match request {
+        Request::Head { shard, consistency } => {
+            begin(out, HEAD);
+            put_consistency(out, *consistency);
+            put_name(out, shard);
+        }
+        Request::Scan { shard, from, limit, bytes_max, consistency } => {
+            begin(out, SCAN);
+            put_consistency(out, *consistency);
+            put_name(out, shard);
+            out.put_u64_le(from.get());
+            out.put_u32_le(*limit);
+            out.put_u32_le(*bytes_max);
+        }
+        Request::Shards { prefix, after, limit, consistency } => {
+            begin(out, SHARDS);
+            put_consistency(out, *consistency);
+            put_text(out, prefix);
+            put_text(out, after);
+            out.put_u32_le(*limit);
+        }
+        Request::CompareAndSet { shard, expected, data, commit } => {
+            begin(out, COMPARE_AND_SET);
+            put_commit_mode(out, *commit);
+            put_name(out, shard);
+            put_optional_seqno(out, *expected);
+            put_data(out, data);
+        }
+        Request::Begin { shard, seqno, data, commit } => {
+            begin(out, BEGIN);
+            put_commit_mode(out, *commit);
+            put_name(out, shard);
+            out.put_u64_le(seqno.get());
+            put_data(out, data);
+        }
+        Request::Truncate { shard, cut, commit } => {
+            begin(out, TRUNCATE);
+            put_commit_mode(out, *commit);
+            put_name(out, shard);
+            out.put_u64_le(cut.get());
+        }
+        Request::Watch { shard, from } => {
+            begin(out, WATCH);
+            put_name(out, shard);
+            out.put_u64_le(from.get());
+        }
+        Request::Unwatch { watch } => {
+            begin(out, UNWATCH);
+            out.put_u64_le(*watch);
+        }
+        Request::Status => begin(out, STATUS),
+        Request::Order(json) => {
+            begin(out, ORDER);
+            put_data(out, json);
+        }
+        Request::LogEnd => begin(out, LOG_END),
+        Request::WriteShard { write, mode } => {
+            begin(out, WRITE_SHARD);
+            put_commit_mode(out, *mode);
+            write.put(out);
+        }
+        Request::Commit { commit, mode } => {
+            begin(out, COMMIT);
+            put_commit_mode(out, *mode);
+            out.reserve(commit.bytes());
+            out.put_u32_le(count(commit.conditions.len()));
+            commit.conditions.iter().for_each(|condition| put_condition(out, condition));
+            out.put_u32_le(count(commit.operations.len()));
+            commit.operations.iter().for_each(|operation| put_operation(out, operation));
+        }
+        Request::Heads { shards, with_data, consistency } => {
+            begin(out, HEADS);
+            put_consistency(out, *consistency);
+            out.put_u8(u8::from(*with_data));
+            out.put_u32_le(count(shards.len()));
+            shards.iter().for_each(|shard| put_name(out, shard));
+        }
+        Request::Tail { shard, limit, bytes_max, consistency } => {
+            begin(out, TAIL);
+            put_consistency(out, *consistency);
+            put_name(out, shard);
+            out.put_u32_le(*limit);
+            out.put_u32_le(*bytes_max);
+        }
+        Request::List { prefix, after, limit, with_deleted, consistency } => {
+            begin(out, LIST);
+            put_consistency(out, *consistency);
+            put_text(out, prefix);
+            put_text(out, after);
+            out.put_u32_le(*limit);
+            out.put_u8(u8::from(*with_deleted));
+        }
+        Request::Feed { prefix, start, consistency } => {
+            begin(out, FEED);
+            put_consistency(out, *consistency);
+            put_text(out, prefix);
+            feed::put_start(out, start);
+        }
+        Request::View { prefix, start, consistency } => {
+            begin(out, VIEW);
+            put_consistency(out, *consistency);
+            put_text(out, prefix);
+            out.put_u8(start.is_some().into());
+            start.iter().for_each(|start| feed::put_start(out, start));
+        }
+        Request::Sync { consistency, floor } => {
+            begin(out, SYNC);
+            put_consistency(out, *consistency);
+            out.put_u64_le(floor.get());
+        }
+        Request::SetRetention { policy, mode } => {
+            begin(out, SET_RETENTION);
+            put_commit_mode(out, *mode);
+            policy.put(out);
+        }
+        Request::RemoveRetention { prefix, mode } => {
+            begin(out, REMOVE_RETENTION);
+            put_commit_mode(out, *mode);
+            put_text(out, prefix);
+        }
+        Request::Retention { consistency } => {
+            begin(out, RETENTION);
+            put_consistency(out, *consistency);
+        }
+        Request::WatchPrefix { prefix } => {
+            begin(out, WATCH_PREFIX);
+            put_text(out, prefix);
+        }
+        Request::WithMeta(request) => {
+            encode(request, id, deadline_ms, out);
+            out[start + 4] |= WITH_META;
+        }
+        Request::WithId(parts) => {
+            let (attempt, request) = &**parts;
+            encode(request, id, deadline_ms, out);
+            wrap(out, start, WITH_ID, |out| attempt.put(out));
+        }
+        Request::Forwarded(parts) => {
+            let (hop, request) = &**parts;
+            encode(request, id, deadline_ms, out);
+            wrap(out, start, FORWARDED, |out| hop.put(out));
+        }
+    }
+    set_length(out, start);
 }
 
 /// A trailer ends with the length of its fields, and the kind of the request that it wraps.
@@ -500,6 +453,68 @@ fn operation(f: &mut Fields) -> Result<Operation, Malformed> {
         5 => Operation::Recreate { shard: f.name()?, seqno: f.seqno()?, data: own(&f.data()?) },
         code => return Err(Malformed::Unknown { what: "operation", code: code.into() }),
     })
+}
+
+/// An allocation of its own: an entry lives long and must not pin the connection's read buffer.
+pub(crate) fn own(data: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(data)
+}
+
+pub(crate) fn put_data(out: &mut BytesMut, data: &Bytes) {
+    out.put_u32_le(
+        u32::try_from(data.len()).expect("an entry is checked against its bound before it is sent"),
+    );
+    out.put_slice(data);
+}
+
+fn put_consistency(out: &mut BytesMut, consistency: Consistency) {
+    let (code, number) = match consistency {
+        Consistency::Strong => (0, 0),
+        Consistency::AtLeast(lsn) => (1, lsn.get()),
+        Consistency::Bounded(age) => (2, u64::try_from(age.as_micros()).unwrap_or(u64::MAX)),
+        Consistency::Eventual => (3, 0),
+    };
+    out.put_u8(code);
+    out.put_u64_le(number);
+}
+
+fn consistency(f: &mut Fields) -> Result<Consistency, Malformed> {
+    consistency_of(f.u8()?, f.u64()?)
+}
+
+#[inline]
+pub(super) fn consistency_of(code: u8, number: u64) -> Result<Consistency, Malformed> {
+    Ok(match code {
+        0 if number == 0 => Consistency::Strong,
+        1 => Consistency::AtLeast(Lsn::new(number)),
+        2 => Consistency::Bounded(Duration::from_micros(number)),
+        3 if number == 0 => Consistency::Eventual,
+        code => return Err(Malformed::Unknown { what: "consistency", code: code.into() }),
+    })
+}
+
+fn put_commit_mode(out: &mut BytesMut, commit: Option<CommitMode>) {
+    let kind = match commit {
+        None => 0,
+        Some(CommitMode::Local) => 1,
+        Some(CommitMode::Received(_)) => 2,
+        Some(CommitMode::Flushed(_)) => 3,
+        Some(CommitMode::Applied(_)) => 4,
+    };
+    out.put_u8(kind);
+    out.put_u8(commit.unwrap_or_default().replicas());
+}
+
+fn commit_mode(f: &mut Fields) -> Result<Option<CommitMode>, Malformed> {
+    let mode = match (f.u8()?, f.u8()?) {
+        (0, 0) => return Ok(None),
+        (1, 0) => CommitMode::Local,
+        (2, replicas) => CommitMode::Received(replicas),
+        (3, replicas) => CommitMode::Flushed(replicas),
+        (4, replicas) => CommitMode::Applied(replicas),
+        (kind, _) => return Err(Malformed::Unknown { what: "commit mode", code: kind.into() }),
+    };
+    Ok(Some(mode.checked()?))
 }
 
 #[cfg(test)]
