@@ -96,7 +96,7 @@ impl Service for Ro {
         reads: &mut dyn Iterator<Item = Lookup>,
         deadline: Instant,
     ) -> BoxFuture<'static, bool> {
-        self.state.prefetch(reads.map(Lookup::from), deadline)
+        self.state.prefetch(reads, deadline)
     }
 
     fn serve_heads(&self, heads: &HeadRun<'_>) {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use headwater_embedded::{ClientError, OpenError, Options, ReadLeaseState, Replica, ReplicaOptions};
 use headwater_harness::application::ApplicationStatus;
+use headwater_protocol::Error;
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, Outgoing, opening};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::Response;
-use headwater_protocol::{Error, request, response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -59,21 +59,18 @@ async fn serve(mut stream: TcpStream, replica: Replica) -> io::Result<()> {
 }
 
 async fn respond(replica: &Replica, request: Request) -> Result<Response, ClientError> {
-    let scanned = |headwater_client::Scan { entries, more, reflects }| response::Response::Scan {
-        entries,
-        more,
-        reflects,
-    };
+    let scanned =
+        |headwater_client::Scan { entries, more, reflects }| Response::Scan { entries, more, reflects };
     Ok(match request {
-        request::Request::Head { shard, consistency } => {
+        Request::Head { shard, consistency } => {
             let head = replica.head(&shard, consistency).await?;
-            response::Response::Head { entry: head.entry, reflects: head.reflects }.into()
+            Response::Head { entry: head.entry, reflects: head.reflects }
         }
-        request::Request::Scan { shard, from, limit, consistency, .. } => {
-            scanned(replica.scan(&shard, from, limit, consistency).await?).into()
+        Request::Scan { shard, from, limit, consistency, .. } => {
+            scanned(replica.scan(&shard, from, limit, consistency).await?)
         }
         Request::Tail { shard, limit, consistency, .. } => {
-            scanned(replica.tail(&shard, limit, consistency).await?).into()
+            scanned(replica.tail(&shard, limit, consistency).await?)
         }
         Request::Heads { shards, with_data: true, consistency } => {
             let heads = replica.heads(&shards, consistency).await?;
@@ -87,11 +84,11 @@ async fn respond(replica: &Replica, request: Request) -> Result<Response, Client
             };
             Response::List { shards: list.shards, more: list.more, reflects: list.reflects }
         }
-        request::Request::Status => {
+        Request::Status => {
             let (status, mut sent) = (replica.status(), ApplicationStatus::default());
             (sent.local_reads, sent.remote_reads) = (status.local_reads, status.remote_reads);
             (sent.holds_lease, sent.problem) = (status.read_lease == ReadLeaseState::Held, status.problem);
-            response::Response::Status(serde_json::to_vec(&sent).expect("a status is JSON").into()).into()
+            Response::Status(serde_json::to_vec(&sent).expect("a status is JSON").into())
         }
         other => Error::InvalidArgument(format!("the test application does not serve {other:?}")).into(),
     })

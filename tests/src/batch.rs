@@ -80,7 +80,7 @@ impl Batch {
 
     /// `count` reads of one shard's head.
     pub fn head(shard: &str, count: usize) -> Batch {
-        Batch::native(vec![Request::Head { shard: name(shard), consistency: STRONG }.into(); count])
+        Batch::native(vec![Request::Head { shard: name(shard), consistency: STRONG }; count])
     }
 
     /// One read of several heads, with their data.
@@ -92,9 +92,7 @@ impl Batch {
     /// A scan of a shard's first `limit` entries.
     pub fn scan(shard: &str, limit: usize) -> Batch {
         let (shard, limit, bytes_max) = (name(shard), limit as u32, SCAN_BYTES_MAX);
-        Batch::native([
-            Request::Scan { shard, from: Seqno::ZERO, limit, bytes_max, consistency: STRONG }.into()
-        ])
+        Batch::native([Request::Scan { shard, from: Seqno::ZERO, limit, bytes_max, consistency: STRONG }])
     }
 
     /// A read of a shard's last `limit` entries.
@@ -122,7 +120,7 @@ impl Batch {
 
     /// A watch of each shard from seqno 0, until they have delivered `entries` entries in all.
     pub fn watch(shards: impl IntoIterator<Item = String>, entries: usize) -> Batch {
-        let watch = |shard: String| Request::Watch { shard: name(&shard), from: Seqno::ZERO }.into();
+        let watch = |shard: String| Request::Watch { shard: name(&shard), from: Seqno::ZERO };
         Batch { end: End::Items(entries), ..Batch::native(shards.into_iter().map(watch)) }
     }
 

@@ -281,12 +281,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     async fn broadcast(&self, nodes: Vec<&NodeView>, order: &Order) {
         let mut requests = Vec::new();
         for node in &nodes {
-            requests.push(execute(
-                self.context.plane,
-                &node.address,
-                order.clone().into(),
-                BROADCAST_TIMEOUT,
-            ));
+            requests.push(execute(self.context.plane, &node.address, order.clone(), BROADCAST_TIMEOUT));
         }
         for (response, node) in join_all(requests).await.into_iter().zip(nodes) {
             if let Err(error) = response {
@@ -320,15 +315,14 @@ async fn request_promise(
     attempt: &PromotionAttempt,
     voter: &NodeView,
 ) -> Result<Result<Promise, String>, Refusal> {
-    let error =
-        match execute(plane, &voter.address, Order::Pledge(attempt.pledge()).into(), PERSIST_TIMEOUT).await {
-            Ok(ack) => match plane.view(&voter.address, RESPONSE_TIMEOUT).await {
-                Ok(node) if node.id == voter.id => return Ok(Ok(Promise::new(node, ack.received))),
-                Ok(_) => return Ok(Err("its node id has changed".into())),
-                Err(error) => error,
-            },
+    let error = match execute(plane, &voter.address, Order::Pledge(attempt.pledge()), PERSIST_TIMEOUT).await {
+        Ok(ack) => match plane.view(&voter.address, RESPONSE_TIMEOUT).await {
+            Ok(node) if node.id == voter.id => return Ok(Ok(Promise::new(node, ack.received))),
+            Ok(_) => return Ok(Err("its node id has changed".into())),
             Err(error) => error,
-        };
+        },
+        Err(error) => error,
+    };
     warn!(ro = voter.name, %error, "an RO did not promise");
     if matches!(error, ClientError::Refused(_)) && had_no_effect(&error) {
         // Check whether a competing attempt caused the refusal. A silent voter may be its candidate, becoming the RW.

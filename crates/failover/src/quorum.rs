@@ -29,8 +29,8 @@ impl Quorum {
         let (present, absent): (Vec<_>, Vec<_>) =
             self.members.nodes.iter().partition(|member| is_present(member));
         let counted = present.iter().filter(|member| member.counts).count();
-        let mut tolerance = Tolerance::default();
-        tolerance.writes = counted.saturating_sub(self.commit_size());
+        let mut tolerance =
+            Tolerance { writes: counted.saturating_sub(self.commit_size()), ..Tolerance::default() };
         // With `local`, the loss of the RW alone can lose writes.
         if self.replicas() != Some(0) && self.missing_confirmations(is_present) == 0 {
             tolerance.failover = present.len().saturating_sub(self.size().max(1));

@@ -73,10 +73,10 @@ impl Forwarder {
     fn request(&self, write: Write, mode: Option<CommitMode>) -> Result<Request, Error> {
         Ok(match write {
             Write::CompareAndSet { shard, expected, data } => {
-                Request::CompareAndSet { shard, expected, data, commit: mode }.into()
+                Request::CompareAndSet { shard, expected, data, commit: mode }
             }
-            Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode }.into(),
-            Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode }.into(),
+            Write::Begin { shard, seqno, data } => Request::Begin { shard, seqno, data, commit: mode },
+            Write::Truncate { shard, cut } => Request::Truncate { shard, cut, commit: mode },
             Write::Shard(write) => Request::WriteShard { write, mode },
             Write::Commit(commit) => Request::Commit { commit, mode },
             Write::Retention(change) if change.is_removal => {

@@ -152,7 +152,7 @@ mod tests {
     type Answer = (String, Result<NodeStatus, String>);
 
     fn answers(address: &str, node: u128) -> Answer {
-        (address.into(), Ok(NodeStatus { node: Uuid::from_u128(node), ..status(Role::Ro) }.into()))
+        (address.into(), Ok(NodeStatus { node: Uuid::from_u128(node), ..status(Role::Ro) }))
     }
 
     fn is_silent(address: &str) -> Answer {

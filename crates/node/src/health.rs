@@ -51,12 +51,14 @@ impl HealthProbe {
     pub fn observe(&self, counters: &Counters) -> HealthStatus {
         let ms_ago = |at: Instant| at.elapsed().as_millis() as u64;
         let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
-        let mut health = HealthStatus::default();
-        health.memory_bytes = Resident::read().map(|resident| resident.total);
-        health.wall_ms = Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-        health.has_archive = Some(self.has_archive);
-        health.forwards_writes = self.forwards_writes;
-        health.users_digest = self.guard.users.as_ref().map(|users| users.digest());
+        let mut health = HealthStatus {
+            memory_bytes: Resident::read().map(|resident| resident.total),
+            wall_ms: Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64),
+            has_archive: Some(self.has_archive),
+            forwards_writes: self.forwards_writes,
+            users_digest: self.guard.users.as_ref().map(|users| users.digest()),
+            ..HealthStatus::default()
+        };
         health.voter_settings.clone_from(&self.voter_settings);
         if let Some(probe) = &self.failover {
             probe(&mut health);

@@ -163,8 +163,8 @@ impl Memory {
 
     /// A status with these values; `None` without a quota.
     pub fn status(&self, used: u64, exhausted: bool) -> Option<MemoryStatus> {
-        let mut status = MemoryStatus::default();
-        status.quota_source = self.plan().source.clone()?;
+        let mut status =
+            MemoryStatus { quota_source: self.plan().source.clone()?, ..MemoryStatus::default() };
         (status.used_bytes, status.quota_bytes, status.exhausted) = (used, self.plan().quota, exhausted);
         (status.client_bytes, status.client_budget_bytes) = self.client_bytes();
         Some(status)

@@ -266,13 +266,14 @@ pub(crate) async fn check_etcd(config: &Config) -> Result<(), Error> {
 }
 
 fn security(config: &Config) -> Security {
-    let mut security = Security::default();
-    security.user = config.etcd_user.clone();
-    security.password_file = config.etcd_password_file.clone();
-    security.ca = config.etcd_tls_ca.clone();
-    security.cert = config.etcd_tls_cert.clone();
-    security.key = config.etcd_tls_key.clone();
-    security
+    Security {
+        user: config.etcd_user.clone(),
+        password_file: config.etcd_password_file.clone(),
+        ca: config.etcd_tls_ca.clone(),
+        cert: config.etcd_tls_cert.clone(),
+        key: config.etcd_tls_key.clone(),
+        ..Security::default()
+    }
 }
 
 /// The replication positions that `members` have published.

@@ -475,7 +475,7 @@ impl Node {
     /// The initial state of an RO without a log.
     fn empty(&self) -> InitialState {
         let kept = self.dir.clone().map(|dir| DurableLog { dir, identity: None });
-        InitialState { log: self.empty_log(), ..InitialState::empty(kept, self.archive.clone()).into() }
+        InitialState { log: self.empty_log(), ..InitialState::empty(kept, self.archive.clone()) }
     }
 
     /// The state of an empty log. Without a data directory, it keeps all entries in memory.

@@ -66,8 +66,10 @@ impl Storage {
 
     /// The progress of the last erasure, if there was one. It does not touch the disk.
     pub fn erasure(&self, dir: Option<&DataDir>) -> Option<ErasureStatus> {
-        let mut status = ErasureStatus::default();
-        status.lsn = Some(self.log.erasure()).filter(|lsn| *lsn > Lsn::ZERO)?;
+        let mut status = ErasureStatus {
+            lsn: Some(self.log.erasure()).filter(|lsn| *lsn > Lsn::ZERO)?,
+            ..ErasureStatus::default()
+        };
         let (is_done, mut copies) = dir.map_or((true, Vec::new()), |dir| dir.erasure_progress(status.lsn));
         let layers = self.layers.as_deref().map(LayerStore::layers).unwrap_or_default();
         let earlier = layers.iter().filter(|layer| layer.precedes_erasure(status.lsn));

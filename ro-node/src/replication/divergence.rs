@@ -27,8 +27,10 @@ impl State {
                 return false;
             }
         };
-        let mut own = NodeView::default();
-        own.cluster_id = self.identity.lock().as_ref().map(|identity| identity.cluster_id);
+        let mut own = NodeView {
+            cluster_id: self.identity.lock().as_ref().map(|identity| identity.cluster_id),
+            ..NodeView::default()
+        };
         (own.promised, own.log) = (peer.at_least, self.failover_status());
         match divergence(&own, &rw) {
             // `replace_log` blocks responses to promises, so that none reports the log that will be quarantined.

@@ -153,9 +153,11 @@ impl ReadLeases {
             (holder.name, holder.address) = (entry.name.clone(), entry.address.clone());
             Some(holder)
         };
-        let mut status = ReadLeaseGrants::default();
-        status.duration_ms = self.duration_us / 1000;
-        status.holders = self.entries.iter().filter_map(holder).collect();
+        let mut status = ReadLeaseGrants {
+            duration_ms: self.duration_us / 1000,
+            holders: self.entries.iter().filter_map(holder).collect(),
+            ..ReadLeaseGrants::default()
+        };
         (status.suspensions, status.expirations) = (self.suspensions, self.expirations);
         status
     }

@@ -115,9 +115,11 @@ impl Embedded {
     pub(crate) fn status(&self, history: &History, visible: Lsn, holders: &[LeaseHolder]) -> EmbeddedStatus {
         let describe = |replica: &Arc<Replica>| {
             let link = replica.status(history, visible, String::new());
-            let mut row = EmbeddedReplica::default();
-            row.read_lease = holders.iter().any(|holder| holder.address == link.address);
-            row.rdma_fallback = replica.rdma_fallback().map(|cause| cause.name().into());
+            let mut row = EmbeddedReplica {
+                read_lease: holders.iter().any(|holder| holder.address == link.address),
+                rdma_fallback: replica.rdma_fallback().map(|cause| cause.name().into()),
+                ..EmbeddedReplica::default()
+            };
             (row.name, row.peer, row.transport) = (link.name, link.address, link.transport);
             (row.applied, row.lag_bytes, row.silent_ms) =
                 (link.applied.min(visible), link.lag_bytes, link.silent_ms);

@@ -16,8 +16,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(is_paused: bool) -> Progress {
-        let mut status = RetentionStatus::default();
-        status.paused = is_paused;
+        let status = RetentionStatus { paused: is_paused, ..RetentionStatus::default() };
         Progress { status: Mutex::new(status), began: Mutex::default() }
     }
 

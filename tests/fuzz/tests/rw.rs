@@ -143,7 +143,7 @@ fn ask(address: &str, requests: &[u8], random: &mut Rng) {
             request.encode(&mut out);
         }
     }
-    RequestFrame::new(LAST, 0, Request::Status.into()).encode(&mut out);
+    RequestFrame::new(LAST, 0, Request::Status).encode(&mut out);
     stream.write_all(&out).unwrap();
     let mut answers = BytesMut::new();
     loop {

@@ -338,11 +338,8 @@ async fn a_newer_client_with_a_common_protocol_version_is_served() {
         stream.read_exact(&mut answer).await.unwrap();
         assert_eq!(read_opening(&answer), (CLIENT, VERSIONS));
         let mut request = bytes::BytesMut::new();
-        let request_frame = headwater_protocol::request::RequestFrame {
-            id: 7,
-            deadline_ms: 0,
-            request: headwater_protocol::request::Request::Status,
-        };
+        let request_frame =
+            headwater_protocol::request::RequestFrame { id: 7, deadline_ms: 0, request: Request::Status };
         request_frame.encode(&mut request);
         stream.write_all(&request).await.unwrap();
         let mut length = [0; 4];

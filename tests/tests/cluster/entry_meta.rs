@@ -191,8 +191,7 @@ async fn only_watches_that_opt_in_request_metadata() {
     };
     let check = async |request| {
         // T6: the prefix watch's scan needs LSNs, to tell the shards of one name apart.
-        let is_scan =
-            |request: &Request| matches!(request, headwater_protocol::request::Request::Scan { .. });
+        let is_scan = |request: &Request| matches!(request, Request::Scan { .. });
         let is_expected =
             if let Request::WithMeta(plain) = &request { is_scan(plain) } else { !is_scan(&request) };
         assert!(is_expected, "{request:?}");

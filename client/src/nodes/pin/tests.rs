@@ -21,7 +21,7 @@ fn of(cluster: u128, status: NodeStatus) -> NodeStatus {
 
 /// Each node is its address, its cluster and an address that it lists. The first `seeds` nodes are seeds.
 fn chosen(seeds: usize, nodes: &[(&str, u128, &str)]) -> Result<Option<u128>, ClientError> {
-    let reports: Vec<NodeStatus> = nodes.iter().map(|node| of(node.1, ro_of(node.2)).into()).collect();
+    let reports: Vec<NodeStatus> = nodes.iter().map(|node| of(node.1, ro_of(node.2))).collect();
     let responders = reports.iter().enumerate().map(|(at, report)| Responder {
         address: nodes[at].0,
         is_seed: at < seeds,

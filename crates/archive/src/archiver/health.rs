@@ -80,10 +80,12 @@ impl Health {
 
     pub(super) fn status(&self, archived: Lsn, now: Instant) -> ArchiveStatus {
         let oldest = self.pending.iter().find(|(lsn, _)| *lsn > archived);
-        let mut status = ArchiveStatus::default();
-        status.lag_ms = oldest.map_or(0, |(_, since)| now.duration_since(*since).as_millis() as u64);
-        status.error = self.errors.iter().chain([&self.divergence]).flatten().next().cloned();
-        status.has_gap = self.base < self.gap_end;
+        let mut status = ArchiveStatus {
+            lag_ms: oldest.map_or(0, |(_, since)| now.duration_since(*since).as_millis() as u64),
+            error: self.errors.iter().chain([&self.divergence]).flatten().next().cloned(),
+            has_gap: self.base < self.gap_end,
+            ..ArchiveStatus::default()
+        };
         (status.history_files, status.history_bytes) = self.layers;
         status
     }

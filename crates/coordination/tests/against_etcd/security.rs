@@ -43,8 +43,7 @@ async fn tls_verifies_both_sides() {
         "--client-cert-auth",
     ])
     .await;
-    let mut anonymous = Security::default();
-    anonymous.ca = Some(server);
+    let anonymous = Security { ca: Some(server), ..Security::default() };
     let mut security = anonymous.clone();
     (security.cert, security.key) = (Some(client.clone()), Some(client_key));
     renewed(&acquire(&secured(&url, &security).await, "a", 1).await).await;

@@ -241,7 +241,7 @@ fn two_ros_with_one_name_have_distinct_series() {
     let mut status = status(Role::Rw);
     let other = ReplicaStatus { address: "c:3".into(), ..status.replicas[0].clone() };
     status.replicas.push(other);
-    let text = text(Some(&status.into()));
+    let text = text(Some(&status));
     let series: Vec<_> = text.lines().filter_map(|line| line.rsplit_once(' ')).collect();
     let names: BTreeSet<_> = series.iter().map(|(name, _)| name).collect();
     assert!(text.contains(r#"headwater_replica_counts{replica="ro",address="c:3"} 1"#), "{text}");

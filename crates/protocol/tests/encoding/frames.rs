@@ -249,7 +249,7 @@ fn the_bytes_on_the_wire_stay_what_they_are() {
     let request = RequestFrame {
         id: 0x0102,
         deadline_ms: 5000,
-        request: headwater_protocol::request::Request::CompareAndSet {
+        request: Request::CompareAndSet {
             shard: headwater_protocol::ShardName::new("ab").unwrap(),
             expected: None,
             data: Bytes::from_static(b"xyz"),

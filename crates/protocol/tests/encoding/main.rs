@@ -6,7 +6,7 @@ mod common;
 
 mod feed;
 mod frames;
+mod messages;
 mod outgoing;
 mod replication;
-mod v2;
 mod words;

@@ -141,12 +141,14 @@ mod tests {
     use super::*;
 
     fn detached(id: u128) -> NodeView {
-        let mut view = NodeView::default();
-        view.id = Uuid::from_u128(id);
-        view.advertised = format!("node-{id}");
-        view.cluster_id = Some(Uuid::max());
-        view.keeps_log = true;
-        view.commit = Some(CommitMode::Flushed(1));
+        let mut view = NodeView {
+            id: Uuid::from_u128(id),
+            advertised: format!("node-{id}"),
+            cluster_id: Some(Uuid::max()),
+            keeps_log: true,
+            commit: Some(CommitMode::Flushed(1)),
+            ..NodeView::default()
+        };
         let member = Member { node: view.id, name: String::new(), address: String::new(), counts: true };
         view.members.nodes.push(member);
         view

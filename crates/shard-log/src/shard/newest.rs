@@ -44,7 +44,7 @@ pub(super) struct HeadSource {
 
 impl HeadSource {
     pub(super) fn new(store: Arc<dyn ColdStore>, name: &str) -> HeadSource {
-        HeadSource { store: store, name: name.into() }
+        HeadSource { store, name: name.into() }
     }
 
     /// The store has the entry, because the reader holds the lock that its removal would need.

@@ -69,8 +69,7 @@ fn state(log: ShardLog, recovery_max: u64) -> State {
         (headwater_node::Timer::start(), InitialState { log: log.into(), ..InitialState::empty(None, None) });
     let mut state =
         State::new(String::new(), timer, &empty, None, seeds, Default::default(), Stop::default());
-    let mut plan = memory::Plan::default();
-    plan.recovery_max = recovery_max;
+    let plan = memory::Plan { recovery_max, ..memory::Plan::default() };
     state.memory = Memory::new(plan);
     state
 }

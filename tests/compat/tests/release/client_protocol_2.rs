@@ -9,7 +9,7 @@ use headwater_protocol::commit::{Commit, Condition, Effect, Outcome};
 use headwater_protocol::frame::{self, Frame, Outgoing};
 use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
-use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served, ShardInfo};
+use headwater_protocol::{CommitMode, Consistency, Lsn, Served, ShardInfo};
 use headwater_tests::kit::{seqno, shard};
 
 use crate::client_protocol::bytes;
@@ -37,14 +37,6 @@ pub(crate) fn call(node: &Node, deadline_ms: u32, request: Request) -> Response 
         let read = stream.read(&mut chunk).unwrap();
         assert!(read > 0, "the node closed the connection");
         buffer.extend_from_slice(&chunk[..read]);
-    }
-}
-
-/// Commits in the default commit mode, and returns the LSN.
-pub(crate) fn commit(rw: &Node, commit: Commit) -> Result<Lsn, Error> {
-    match call(rw, PATIENCE.as_millis() as u32, Request::Commit { commit, mode: None }) {
-        Response::Commit(Outcome::Committed { lsn, .. }) => Ok(lsn),
-        other => Err(other.error().unwrap_or_else(|| panic!("{other:?}")).clone()),
     }
 }
 

@@ -45,12 +45,14 @@ impl Node {
         let log = &self.log;
         let position = |at: usize| LogPosition::new(log[at].epoch, uuid(log[at].rw), Lsn::new(at as u64 + 1));
         let ends_epoch = |at: &usize| log.get(at + 1).is_none_or(|next| next.epoch != log[*at].epoch);
-        let mut status = FailoverStatus::default();
-        status.candidate = self.promises.is_candidate();
-        status.rollback_detected = self.rollback_detected;
-        status.doubt = self.doubt;
-        status.epochs = (0..log.len()).filter(ends_epoch).map(position).collect();
-        status.committed = self.committed.checked_sub(1).map(position);
+        let mut status = FailoverStatus {
+            candidate: self.promises.is_candidate(),
+            rollback_detected: self.rollback_detected,
+            doubt: self.doubt,
+            epochs: (0..log.len()).filter(ends_epoch).map(position).collect(),
+            committed: self.committed.checked_sub(1).map(position),
+            ..FailoverStatus::default()
+        };
         status.annotations.election_permit = self.list.permit.map(permit);
         status
     }
@@ -71,8 +73,7 @@ impl Failover {
     pub(super) fn view(&self, state: &State, host: usize) -> NodeView {
         let node = &state.nodes[host];
         let mode = if self.replicas == 0 { CommitMode::Local } else { CommitMode::Received(self.replicas) };
-        let mut view = NodeView::default();
-        view.id = uuid(node.id);
+        let mut view = NodeView { id: uuid(node.id), ..NodeView::default() };
         (view.name, view.address, view.advertised) = (address(host), address(host), address(host));
         view.cluster = CLUSTER.into();
         view.members = node.list.members();

@@ -57,7 +57,7 @@ impl Write {
         let request = if self.is_commit {
             Request::Commit { commit: Commit::new().append(&shard, data), mode: None }
         } else {
-            Request::CompareAndSet { shard, expected: None, data, commit: None }.into()
+            Request::CompareAndSet { shard, expected: None, data, commit: None }
         };
         let (mut stream, mut bytes) = (TcpStream::connect(rw.address()).await.unwrap(), BytesMut::new());
         stream.write_all(&frame::opening(CLIENT)).await.unwrap();

@@ -15,7 +15,7 @@ pub(super) async fn paused(node: &Node, request: Request) -> TcpStream {
     socket.set_recv_buffer_size(4096).unwrap();
     let mut stream = socket.connect(node.address().parse().unwrap()).await.unwrap();
     let mut bytes = BytesMut::from(&opening(CLIENT)[..]);
-    RequestFrame::new(1, 60_000, request.into()).encode(&mut bytes);
+    RequestFrame::new(1, 60_000, request).encode(&mut bytes);
     stream.write_all_buf(&mut bytes).await.unwrap();
     stream.read_exact(&mut [0; OPENING_BYTES + 1]).await.unwrap();
     stream

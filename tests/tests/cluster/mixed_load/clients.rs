@@ -108,9 +108,7 @@ impl Client {
         sleep(self.arrival).await;
         match timeout(self.leaves_after.unwrap_or(2 * PATIENCE), self.send_job()).await {
             Ok(Ok(())) => Outcome::Completed,
-            Ok(Err(BatchError::Native(error))) if matches!(error, Error::MemoryQuota(_)) => {
-                Outcome::Refused("memory".into())
-            }
+            Ok(Err(BatchError::Native(Error::MemoryQuota(_)))) => Outcome::Refused("memory".into()),
             Ok(Err(BatchError::Native(Error::Overloaded(_)))) => Outcome::Refused("overloaded".into()),
             Ok(Err(BatchError::Sql { code, .. })) if SHORTAGES.contains(&&*code) => Outcome::Refused(code),
             Ok(Err(BatchError::Closed(_))) => Outcome::Disconnected,

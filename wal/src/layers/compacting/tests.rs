@@ -12,10 +12,7 @@ use crate::layers::{LayerStore, Limits, Progress};
 const END: Lsn = Lsn::new(8000);
 
 fn low_disk(exhausted: bool) -> DiskStatus {
-    let mut disk = DiskStatus::default();
-    disk.low = true;
-    disk.exhausted = exhausted;
-    disk
+    DiskStatus { low: true, exhausted, ..DiskStatus::default() }
 }
 
 /// A job with one layer, of which a tenth is removed. It calls `on_progress` whenever it asks for the positions.

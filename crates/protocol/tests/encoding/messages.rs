@@ -1,4 +1,4 @@
-//! The frames of protocol versions 2 and 3.
+//! Every request and response, with commits, reads of several shards and entry metadata.
 
 use bytes::{Buf, BytesMut};
 use headwater_protocol::commit::{Commit, Condition, Effect, Operation, Outcome};
@@ -8,15 +8,14 @@ use headwater_protocol::request::{Request, RequestFrame};
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::retention::RetentionPolicy;
 use headwater_protocol::{
-    Consistency, Entry, EntryMeta, Lsn, Malformed, PackedMeta, Seqno, Served, ShardInfo, ShardName, request,
-    response,
+    Consistency, Entry, EntryMeta, Lsn, Malformed, PackedMeta, Seqno, Served, ShardInfo, ShardName,
 };
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-use crate::common::{self as v1, consistency, data, lsn, name, seqno};
+use crate::common::{self, consistency, data, lsn, name, seqno};
 use crate::feed;
 use crate::frames::{FIXED_BYTES, fit, only};
 
@@ -52,7 +51,7 @@ fn policy() -> impl Strategy<Value = RetentionPolicy> {
 
 fn request() -> impl Strategy<Value = RequestFrame> {
     let request = prop_oneof![
-        3 => (commit(), v1::commit()).prop_map(|(commit, mode)| Request::Commit { commit, mode }),
+        3 => (commit(), common::commit()).prop_map(|(commit, mode)| Request::Commit { commit, mode }),
         1 => (vec(name(), 0..4), any::<bool>(), consistency())
             .prop_map(|(shards, with_data, consistency)| Request::Heads { shards, with_data, consistency }),
         1 => (name(), any::<(u32, u32)>(), consistency()).prop_map(|(shard, (limit, bytes_max), consistency)| {
@@ -64,14 +63,14 @@ fn request() -> impl Strategy<Value = RequestFrame> {
             }
         ),
         1 => TEXT.prop_map(|prefix| Request::WatchPrefix { prefix }),
-        1 => (policy(), v1::commit()).prop_map(|(policy, mode)| Request::SetRetention { policy: policy.into(), mode }),
-        1 => (TEXT, v1::commit()).prop_map(|(prefix, mode)| Request::RemoveRetention { prefix, mode }),
+        1 => (policy(), common::commit()).prop_map(|(policy, mode)| Request::SetRetention { policy: policy.into(), mode }),
+        1 => (TEXT, common::commit()).prop_map(|(prefix, mode)| Request::RemoveRetention { prefix, mode }),
         1 => consistency().prop_map(|consistency| Request::Retention { consistency }),
         2 => (TEXT, feed::start(), consistency())
             .prop_map(|(prefix, start, consistency)| Request::Feed { prefix, start: start.into(), consistency }),
     ];
     let request = request.boxed();
-    let plain = prop_oneof![request.clone(), v1::request().prop_map(|frame| frame.request.into()).boxed()];
+    let plain = prop_oneof![request.clone(), common::request().prop_map(|frame| frame.request).boxed()];
     let request = prop_oneof![3 => request, 1 => plain.prop_map(|plain| Request::WithMeta(Box::new(plain)))];
     let view = (TEXT, option::of(feed::start().prop_map(Box::new)), consistency())
         .prop_map(|(prefix, start, consistency)| Request::View { prefix, start, consistency });
@@ -164,16 +163,6 @@ proptest! {
     }
 
     #[test]
-    fn version_1_frames_keep_their_bytes(old in v1::request(), response in v1::response(), id: u64) {
-        let new = RequestFrame::new(old.id, old.deadline_ms, old.request.clone().into());
-        prop_assert_eq!(request_bytes(&new), v1::request_bytes(&old));
-        prop_assert_eq!(decode_request(v1::request_bytes(&old)), Ok(new));
-        let bytes = v1::response_bytes(&response, id);
-        prop_assert_eq!(&response_bytes(&response.clone().into(), id), &bytes);
-        prop_assert_eq!(decode_response(bytes), Ok(response.into()));
-    }
-
-    #[test]
     fn a_truncated_frame_is_an_error(request in request(), response in response(), at: Index) {
         let cut = |mut bytes: BytesMut| bytes.split_to(FIXED_BYTES + at.index(bytes.len() - FIXED_BYTES));
         let request = decode_request(cut(request_bytes(&request)));
@@ -225,18 +214,18 @@ fn decoding_stops_one_item_past_a_limit() {
 }
 
 #[test]
-fn the_bytes_of_version_3_are_pinned() {
-    let watch = request::Request::Watch { shard: ShardName::new("s").unwrap(), from: Seqno::ZERO };
-    let frame = RequestFrame::new(1, 2, Request::WithMeta(Box::new(watch.into())));
+fn the_bytes_of_entry_metadata_are_pinned() {
+    let watch = Request::Watch { shard: ShardName::new("s").unwrap(), from: Seqno::ZERO };
+    let frame = RequestFrame::new(1, 2, Request::WithMeta(Box::new(watch)));
     assert_eq!(
         request_bytes(&frame)[..],
         *b"\x18\0\0\0\x47\x01\0\0\0\0\0\0\0\x02\0\0\0\x01\0s\0\0\0\0\0\0\0\0"
     );
 
     let entries = [5, 6].map(|number| Entry { seqno: Seqno::new(number).unwrap(), data: "x".into() }).into();
-    let watched = response::Response::Watched { entries, lsn: Lsn::new(16) };
+    let watched = Response::Watched { entries, lsn: Lsn::new(16) };
     let metas = vec![PackedMeta::NONE, EntryMeta::new(Lsn::new(8), 3, 0x0908_0706_0504).into()];
-    let response = Response::WithMeta(Box::new(watched.into()), metas);
+    let response = Response::WithMeta(Box::new(watched), metas);
     let parts: [&[u8]; 6] = [
         b"\x54\0\0\0\x90\x01\0\0\0\0\0\0\0\x02\0\0\0",
         &[0; 16],
@@ -252,7 +241,7 @@ fn the_bytes_of_version_3_are_pinned() {
 #[test]
 fn metadata_must_match_the_entries_of_a_plain_response() {
     let changed = Response::Changed { shards: Vec::new(), more: false, lsn: Lsn::ZERO };
-    for (plain, count) in [(changed, 1), (response::Response::WatchEnded.into(), 0)] {
+    for (plain, count) in [(changed, 1), (Response::WatchEnded, 0)] {
         let bytes = response_bytes(&Response::WithMeta(Box::new(plain), vec![PackedMeta::NONE; count]), 1);
         assert_eq!(
             decode_response(bytes),
