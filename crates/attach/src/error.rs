@@ -2,7 +2,7 @@ use std::io;
 
 use headwater_protocol::Epoch;
 use headwater_protocol::frame::{VERSIONS, Versions};
-use headwater_protocol::replication::Refusal;
+use headwater_protocol::replication::{DENIED, Refusal};
 use headwater_rdma::{LinkError, RegionError};
 use headwater_security::HandshakeError;
 use thiserror::Error;
@@ -139,6 +139,11 @@ impl AttachError {
             | AttachError::NotToBeHad { .. } => true,
             _ => false,
         }
+    }
+
+    /// Whether the user's role does not allow replication.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, AttachError::Refused { refusal: Refusal::Invalid, message, .. } if message.contains(DENIED))
     }
 
     /// Whether this node is behind the start of the RW's log (S4).

@@ -2,9 +2,6 @@ use headwater_client::ClientError;
 use headwater_protocol::{Error, Lsn};
 use thiserror::Error;
 
-/// Marks a refusal because of the user's role. The handshake has no code for that.
-const DENIED: &str = " may not replicate";
-
 /// Why a replica cannot start to replicate.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
@@ -15,7 +12,10 @@ pub enum OpenError {
     /// The client cannot connect, or finds no RW.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The user's role, the RW's settings or version, or the transport does not allow the replica.
+    /// The user's role does not allow a replica.
+    #[error("cannot replicate: {0}")]
+    Denied(String),
+    /// The RW's settings or version, or the transport does not allow the replica.
     #[error("cannot replicate: {0}")]
     Refused(String),
     /// The selected data exceeds this `memory_bytes_max`.
@@ -32,7 +32,7 @@ impl OpenError {
         Some(match self.clone() {
             OpenError::Client(error) => error,
             OpenError::InvalidOption(why) => ClientError::InvalidArgument(why),
-            OpenError::Refused(why) if why.contains(DENIED) => Error::Denied(why).into(),
+            OpenError::Denied(why) => Error::Denied(why).into(),
             OpenError::Unavailable(why) => Error::ReplicaBehind { applied: Lsn::ZERO, why }.into(),
             OpenError::Refused(_) | OpenError::TooLarge(_) => return None,
         })

@@ -19,6 +19,7 @@ use headwater_replica::{
     TransportStatus, Upstream,
 };
 use headwater_shard_log::copy;
+use headwater_shard_log::copy::Copied;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -176,15 +177,14 @@ impl Driver {
         let memory_max = self.shared.options.memory_bytes_max;
         self.shared.copies.fetch_add(1, Ordering::Relaxed);
         let download = Download { stream, shared: &self.shared };
-        let newest = self.shared.selection.newest;
-        let copied = copy::read_newest(&mut BufReader::with_capacity(64 << 10, download), memory_max, newest);
-        if let Ok((_, _, entries @ 1..)) = &copied {
-            warn!(entries, "embedded replica lacks entries that the RW cannot read");
-        }
-        let (log, consistency_point, _) = copied.map_err(|error| match error.kind() {
+        let copied = copy::read(&mut BufReader::with_capacity(64 << 10, download), memory_max);
+        let Copied { log, consistency_point, unreadable } = copied.map_err(|error| match error.kind() {
             io::ErrorKind::QuotaExceeded => OpenError::TooLarge(memory_max),
             _ => OpenError::Unavailable(format!("cannot copy the state from {}: {error}", self.peer.rw)),
         })?;
+        if unreadable > 0 {
+            warn!(entries = unreadable, "embedded replica lacks entries that the RW cannot read");
+        }
         let positions = Positions::new(applied.lsn, applied.lsn, consistency_point);
         let state = Arc::new(ReplicaState::new(Arc::new(log), positions));
         let copy = StateCopy { state, applied, consistency_point, source: welcome.epoch().copied() };
@@ -217,6 +217,7 @@ impl Driver {
         match failure {
             // A redirect would hide why the RW has failed.
             Some(failure) if error.rw().is_some() => failure,
+            _ if error.is_denied() => OpenError::Denied(why),
             _ if error.is_final() => OpenError::Refused(why),
             _ => OpenError::Unavailable(why),
         }

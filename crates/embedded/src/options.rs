@@ -75,9 +75,7 @@ impl ReplicaOptions {
             format!("`busy_poll` must be at most {BUSY_POLL_MAX:?}")
         } else {
             let prefixes = if self.prefixes.is_empty() { vec![String::new()] } else { self.prefixes.clone() };
-            let mut selection = Selection::new(prefixes, self.newest.and_then(NonZero::new));
-            selection.with_bounds = self.newest.is_some();
-            return Ok(selection);
+            return Ok(Selection::new(prefixes, self.newest.and_then(NonZero::new)));
         }))
     }
 }

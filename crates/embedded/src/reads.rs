@@ -98,7 +98,6 @@ impl Read for RangeQuery<'_> {
             let oldest = Seqno::new(oldest).map_or(lo, |oldest| oldest.max(lo));
             let wants_older = match self.range.start {
                 Start::From(from) => from < oldest,
-                // After a copy from an older RW, `lo` can be too low, and `more` then wrong.
                 _ => entries.first().is_some_and(|first| first.seqno == oldest),
             };
             wants_older && may_be_trimmed(selection, oldest, head)

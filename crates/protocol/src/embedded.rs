@@ -65,14 +65,13 @@ pub struct Selection {
     /// How many of each shard's newest entries it keeps; `None` for all.
     pub newest: Option<NonZero<u64>>,
     /// Whether the copy should have each shard's lowest seqno and size.
-    #[serde(default)]
     pub with_bounds: bool,
 }
 
 impl Selection {
     /// Selects the shards with any of `prefixes`.
     pub fn new(prefixes: Vec<String>, newest: Option<NonZero<u64>>) -> Selection {
-        Selection { prefixes: disjoint(prefixes), newest, with_bounds: false }
+        Selection { prefixes: disjoint(prefixes), newest, with_bounds: newest.is_some() }
     }
 
     /// The prefixes. No shard has two of them.

@@ -393,6 +393,10 @@ pub enum Refusal {
     TooFarBack,
 }
 
+/// In the message of a [`Refusal::Invalid`], this phrase says that the user's role is the cause. A new variant would fail
+/// to decode in replicas of version 0.1.3.
+pub const DENIED: &str = " may not replicate";
+
 impl Refusal {
     /// Whether a retry can succeed without operator action.
     pub fn is_transient(self) -> bool {

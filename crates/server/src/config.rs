@@ -109,8 +109,7 @@ declare_settings! {
                    auto is half of what shards and heads leave of `memory_quota`. A size must be at least \
                    64KiB, and is capped at 3/4 of what they leave. A lower one shortens checkpoints and \
                    restarts, and sends more scans to the disk. off writes no more history files and keeps \
-                   all heads in memory, so memory_quota limits the history. Eviction needs a data directory \
-                   and log format 3.",
+                   all heads in memory, so memory_quota limits the history. Eviction needs a data directory.",
         },
         pub(crate) offload_above: Option<u64> {
             default: None,

@@ -173,19 +173,20 @@ fn write_bytes(out: &mut impl Write, tag: u64, bytes: &[u8]) -> io::Result<()> {
     bytes.chunks(SLICE_BYTES).try_for_each(|chunk| out.write_all(chunk))
 }
 
-/// Reads a copy, and returns it with its consistency point. Entries that the source could not read count as evicted.
-///
-/// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
-pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<(ShardLog, Lsn)> {
-    read_newest(input, memory_max, None).map(|(log, consistency_point, _)| (log, consistency_point))
+/// A copy that has been read.
+pub struct Copied {
+    /// The copied shards.
+    pub log: ShardLog,
+    /// The LSN from which the state is consistent.
+    pub consistency_point: Lsn,
+    /// The number of entries that the source could not read. They count as evicted.
+    pub unreadable: u64,
 }
 
-/// Like [`read`], for a selection with this `newest`. It also returns the number of entries that the source could not read.
-pub fn read_newest(
-    input: &mut impl Read,
-    memory_max: u64,
-    newest: Option<NonZero<u64>>,
-) -> io::Result<(ShardLog, Lsn, u64)> {
+/// Reads a copy.
+///
+/// Errors: those of `input`, `InvalidData`, and `QuotaExceeded` if the copy needs more than `memory_max`.
+pub fn read(input: &mut impl Read, memory_max: u64) -> io::Result<Copied> {
     let (mut bounds, mut unreadable) = (None, 0u64);
     let (log, mut entries, mut entry_memory) = (ShardLog::for_threads(), VecDeque::new(), 0);
     let mut lost: Option<Vec<u64>> = None;
@@ -213,11 +214,7 @@ pub fn read_newest(
                     let shard = Shard::of(lo, lsn, std::mem::take(&mut entries), VecDeque::new());
                     let mut shard = shard.with_cold(cold.transpose().map_err(invalid)?);
                     unreadable = unreadable.saturating_add(shard.cold().map_or(0, Cold::len));
-                    // An older RW sends no bounds.
-                    let may_have_more = newest.is_some_and(|newest| older as u64 + 1 >= newest.get());
-                    if let Some((lo, bytes)) =
-                        bounds.take().or(may_have_more.then_some((Seqno::ZERO, Cold::UNKNOWN_BYTES)))
-                    {
+                    if let Some((lo, bytes)) = bounds.take() {
                         shard.set_dropped(lo, bytes);
                     }
                     log.install_shard(name, shard);
@@ -234,7 +231,7 @@ pub fn read_newest(
             END if entries.is_empty() && lost.is_none() => {
                 let consistency_point = Lsn::new(read_number(input)?);
                 log.assume_expiry(consistency_point);
-                return Ok((log, consistency_point, unreadable));
+                return Ok(Copied { log, consistency_point, unreadable });
             }
             tag => return Err(invalid(format_args!("unexpected tag {tag}"))),
         }

@@ -20,7 +20,7 @@ use headwater_node::{ACCEPT_PAUSE, ConnectionPermits, Stop};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::progress;
 use headwater_protocol::replication::{
-    Attach, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
+    Attach, DENIED, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
 };
 use headwater_rdma::{Link, Region};
 use headwater_storage::{LogPrefix, Sender};
@@ -102,7 +102,7 @@ pub(crate) enum AttachError {
     JoinsNothing,
     #[error("the RO's connections do not match the transport that it requested")]
     OtherTransport,
-    #[error("{0} may not replicate: that needs the cluster secret or an admin of all shards")]
+    #[error("{0}{DENIED}: that needs the cluster secret or an admin of all shards")]
     Denied(String),
 }
 

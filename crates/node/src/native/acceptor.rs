@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use headwater_protocol::frame::{
     CLIENT, FLAGS_AT, OPENING_BYTES, REPLICATION, VERSIONS, opening, read_opening,
 };
-use headwater_protocol::replication::{Refusal, ToRo, send};
+use headwater_protocol::replication::{DENIED, Refusal, ToRo, send};
 use headwater_protocol::text::Name;
 use headwater_security::{Guard, Principal, Role, Stream, Wire, into_wire, take};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -154,7 +154,7 @@ impl<S: Service> Acceptor<S> {
             self.service.attach_restricted(stream, principal.name);
         } else {
             let message = format!(
-                "user {} may not replicate: an embedded replica needs the role replica, writer or admin, for all shards, \
+                "user {}{DENIED}: an embedded replica needs the role replica, writer or admin, for all shards, \
                  and an RO needs the cluster secret",
                 Name(&principal.name)
             );

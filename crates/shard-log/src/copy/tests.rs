@@ -57,7 +57,7 @@ fn replay_makes_a_copy_equal_whenever_a_change_interrupts_it() {
                 }
             });
             write(&log, &Selection::new(vec![String::new()], None), &mut out, || Lsn::new(2)).unwrap();
-            let (copy, consistency_point) = read(&mut &out.0[..], u64::MAX).unwrap();
+            let Copied { log: copy, consistency_point, .. } = read(&mut &out.0[..], u64::MAX).unwrap();
             copy.record(consistency_point, None).replaying().commit(change.clone()).unwrap();
             assert_eq!(copy.digest(), log.digest(), "{change:?} after {at} bytes");
         }
@@ -69,7 +69,7 @@ fn a_copy_has_only_the_selection_and_fails_if_it_is_cut_short_or_too_large() {
     let (selection, mut bytes) =
         (Selection::new(vec!["a".into(), "c".into()], NonZero::new(300)), Vec::new());
     write(&source(), &selection, &mut bytes, || Lsn::new(1)).unwrap();
-    let (copy, _) = read(&mut &bytes[..], u64::MAX).unwrap();
+    let copy = read(&mut &bytes[..], u64::MAX).unwrap().log;
     assert_eq!((copy.len(), copy.tombstones(), copy.bounds("a").unwrap().lo), (1, 1, seqno(300)));
     let failure = |mut bytes: &[u8], memory_max| read(&mut bytes, memory_max).err().map(|error| error.kind());
     assert_eq!(failure(&bytes, copy.memory_bytes() - 1), Some(ErrorKind::QuotaExceeded));
@@ -78,7 +78,7 @@ fn a_copy_has_only_the_selection_and_fails_if_it_is_cut_short_or_too_large() {
 }
 
 #[test]
-fn a_size_that_an_older_rw_does_not_send_is_unknown_until_it_is_learned() {
+fn a_size_that_the_source_does_not_know_is_unknown_until_it_is_learned() {
     let (source, name) = (ShardLog::new(), ShardName::new("s").unwrap());
     let state = |log: &ShardLog| log.snapshot().info(&name, |_| true).unwrap();
     let [_, earlier, last] = [5, 6, 7].map(|number| {
@@ -88,7 +88,9 @@ fn a_size_that_an_older_rw_does_not_send_is_unknown_until_it_is_learned() {
     });
     let (selection, mut bytes) = (Selection::new(vec![String::new()], NonZero::new(1)), Vec::new());
     write(&source, &selection, &mut bytes, || last.lsn).unwrap();
-    let (copy, ..) = read_newest(&mut &bytes[..], u64::MAX, selection.newest).unwrap();
+    assert_eq!(bytes[..8], BOUNDS.to_le_bytes());
+    bytes[16..24].copy_from_slice(&Cold::UNKNOWN_BYTES.to_le_bytes());
+    let copy = read(&mut &bytes[..], u64::MAX).unwrap().log;
     copy.learn_size(&earlier);
     assert_eq!(state(&copy).data_bytes, Cold::UNKNOWN_BYTES);
     copy.learn_size(&last);

@@ -207,7 +207,7 @@ impl ShardLog {
         }
     }
 
-    /// Earlier releases cannot load a checkpoint with an idle shard.
+    /// Only a checkpoint of format 4 can have an idle shard.
     fn may_evict_heads(&self) -> bool {
         self.store.is_some() && self.features().format_4_since.is_some()
     }

@@ -27,7 +27,7 @@ async fn only_replicas_and_writers_of_all_shards_may_embed() {
     assert_local(&replica, &replica.client().unwrap().session()).await;
     for identity in [reader, limited] {
         let error = open(identity, Choice::Auto).await.err().unwrap();
-        assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
+        assert!(matches!(&error, OpenError::Denied(why) if why.contains("the role replica")), "{error}");
         assert!(denied(Err::<(), _>(error.client_error().unwrap())));
     }
     let wrong = Options { identity: files.trusting().user("app", "wrong"), ..rw.options() };

@@ -79,7 +79,7 @@ async fn native_requests_reach_all_of_a_users_prefixes_and_nothing_else() {
     assert_eq!(changed(&mut watch).await, ["d/2"]);
 
     let error = Replica::open(options, crate::fixtures::embedded::over(Choice::Auto)).await.err().unwrap();
-    assert!(matches!(&error, OpenError::Refused(why) if why.contains("the role replica")), "{error}");
+    assert!(matches!(&error, OpenError::Denied(why) if why.contains("the role replica")), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

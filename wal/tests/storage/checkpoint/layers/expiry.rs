@@ -124,7 +124,7 @@ fn t6_names_expire_while_a_checkpoint_or_a_copy_is_written() {
         let loaded = if is_copy {
             let mut out = Interrupted(Vec::new(), || advance(9));
             copy::write(&node.log, &Selection::new(vec![String::new()], None), &mut out, whole).unwrap();
-            copy::read(&mut &out.0[..], u64::MAX).unwrap().0
+            copy::read(&mut &out.0[..], u64::MAX).unwrap().log
         } else {
             let written = checkpoint::write_with_pauses(
                 node.dir.path(),

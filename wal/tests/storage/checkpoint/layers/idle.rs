@@ -17,7 +17,7 @@ fn listing(log: &ShardLog) -> Vec<ShardInfo> {
 fn copy_of(log: &ShardLog) -> ShardLog {
     let mut bytes = Vec::new();
     copy::write(log, &Selection::new(vec![String::new()], None), &mut bytes, || Lsn::ZERO).unwrap();
-    copy::read(&mut &bytes[..], u64::MAX).unwrap().0
+    copy::read(&mut &bytes[..], u64::MAX).unwrap().log
 }
 
 fn is_idle(node: &Node, shard: &str) -> bool {
