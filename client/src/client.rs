@@ -34,7 +34,7 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 /// - A read is retried, also on other nodes, until it succeeds or the deadline passes. Its consistency is
 ///   never lowered. Retries use jittered exponential backoff.
 /// - A write carries a request id, and is retried until the deadline without taking effect twice. An indeterminate
-///   error means that it got no result in time. Before log format 4, that error is returned at once.
+///   error means that it got no result in time.
 ///   A full disk, too few replicas and an exhausted memory quota are returned at once: they need an operator.
 /// - A request stops waiting for a silent RW once its successor responds.
 /// - While it cannot reach the RW, as through a forwarded port or a load balancer, an RO forwards its writes.
@@ -185,7 +185,7 @@ impl Client {
     ///
     /// While the cluster remembers the id, the same write by the same user returns its first result, including a mismatch.
     /// Another write with that id [fails](ClientError::is_request_id_reused). An error that is not about the
-    /// write or its shards says nothing about earlier calls, so repeat the write. It needs log format 4.
+    /// write or its shards says nothing about earlier calls, so repeat the write.
     ///
     /// ```no_run
     /// # use headwater_client::{Client, ClientError, ShardName};

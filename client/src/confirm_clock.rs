@@ -24,9 +24,7 @@ impl Client {
         let expires = self.expiry();
         let left = || expires.saturating_duration_since(Instant::now());
         let (address, rw) = self.rw_report().await?;
-        let time_ms = rw.health.wall_ms.ok_or_else(|| {
-            ClientError::InvalidArgument(format!("the RW at {address} takes no confirmation; upgrade it"))
-        })?;
+        let time_ms = rw.health.wall_ms;
         let command = operation::order(&Order::ConfirmClock);
         self.open_checked(&address, left()).await?.0.perform(command, left()).await?;
         let was_waiting = rw.retention.is_some_and(|retention| retention.clock_doubt.is_some());

@@ -28,10 +28,6 @@ impl Client {
     pub async fn set_cluster_commit_mode(&self, mode: CommitMode) -> Result<CommitMode, ClientError> {
         let mode = mode.checked().map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
         let (address, before) = self.rw_report().await?;
-        if before.tolerance.is_none() {
-            let why = format!("the RW at {address} cannot change its commit mode; upgrade it");
-            return Err(ClientError::InvalidArgument(why));
-        }
         self.administer(&address, &Order::SetCommitMode { mode }).await?;
         let unknown =
             |why: &str| Error::Unknown(format!("{why}; check `headwater status`, and repeat the command"));

@@ -42,8 +42,7 @@ pub enum FeedError {
 }
 
 impl Client {
-    /// Streams the changes of all shards with a prefix in commit order, and then follows the log. It needs log format
-    /// 3.
+    /// Streams the changes of all shards with a prefix in commit order, and then follows the log.
     ///
     /// Once a batch is [`caught_up`](FeedBatch::caught_up), the feed has passed all that a read at `consistency` would
     /// have reflected at this call. Errors come from [`Feed::next`].

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use headwater_protocol::commit::Outcome;
 use headwater_protocol::frame::{self, CLIENT, OPENING_BYTES, Outgoing};
 use headwater_protocol::limits::FRAME_BYTES_MAX;
 use headwater_protocol::request::{Request, RequestFrame};
+use headwater_protocol::request_id::WriteAttempt;
 use headwater_protocol::response::{Reflects, Response};
 use headwater_protocol::status::{NodeStatus, ReplicaStatus, Role, UpstreamStatus};
 use headwater_protocol::{Entry, Epoch, Lsn, Seqno, Served, ShardName};
@@ -147,10 +149,12 @@ pub(crate) enum Reply {
     Hang,
 }
 
-/// A mock node with a given status. It passes every other request to `reply`, with the number of earlier ones.
+/// A mock node with a given status. It responds to requests for that and for the end of the log, and passes every other
+/// request to `reply`, without its request id and with the number of earlier ones.
 pub(crate) struct Node {
     listener: Listener,
     seen: Arc<Mutex<Vec<Request>>>,
+    attempts: Arc<Mutex<Vec<WriteAttempt>>>,
     ignores_status: Arc<AtomicBool>,
     status: Arc<Mutex<NodeStatus>>,
     accepted: Arc<AtomicUsize>,
@@ -170,12 +174,13 @@ impl Node {
         let status = Arc::new(Mutex::new(status));
         let accepted = Arc::<AtomicUsize>::default();
         let closed = Arc::<AtomicUsize>::default();
-        let shared = (status.clone(), accepted.clone(), closed.clone());
+        let attempts = Arc::<Mutex<Vec<WriteAttempt>>>::default();
+        let shared = (status.clone(), accepted.clone(), closed.clone(), attempts.clone());
         let listener = Listener::with_handshake(move |mut peer| {
             let log = log.clone();
             let reply = reply.clone();
             let ignoring = ignoring.clone();
-            let (status, accepted, closed) = shared.clone();
+            let (status, accepted, closed, attempts) = shared.clone();
             async move {
                 accepted.fetch_add(1, Ordering::Relaxed);
                 let address = peer.stream.local_addr().unwrap().to_string();
@@ -188,6 +193,18 @@ impl Node {
                         }
                         continue;
                     }
+                    if request == Request::LogEnd {
+                        let end = Outcome::Committed { lsn: Lsn::ZERO, effects: Vec::new() };
+                        peer.respond(id, &Response::Commit(end)).await;
+                        continue;
+                    }
+                    let request = match request {
+                        Request::WithId(parts) => {
+                            attempts.lock().push(parts.0);
+                            parts.1
+                        }
+                        request => request,
+                    };
                     let nth = {
                         let mut log = log.lock();
                         log.push(request.clone());
@@ -209,7 +226,7 @@ impl Node {
             }
         })
         .await;
-        Node { listener, seen, ignores_status, status, accepted, closed }
+        Node { listener, seen, attempts, ignores_status, status, accepted, closed }
     }
 
     pub(crate) fn set_status(&self, status: NodeStatus) {
@@ -240,7 +257,12 @@ impl Node {
         self.listener.address.clone()
     }
 
-    /// The requests received so far, except status requests.
+    /// The request ids received so far.
+    pub(crate) fn attempts(&self) -> Vec<WriteAttempt> {
+        self.attempts.lock().clone()
+    }
+
+    /// The requests that `reply` has received.
     pub(crate) fn seen(&self) -> Vec<Request> {
         self.seen.lock().clone()
     }

@@ -202,9 +202,13 @@ impl SnapshotReader {
             let scan =
                 operation::scan_up_to(shard, first, limit, self.page_bytes, Consistency::AtLeast(self.lsn));
             match self.scans.perform(operation::meta::scan_of(scan.request), self.deadline).await {
-                Err(ClientError::Refused(Error::Overloaded(_))) if retries.pause().await => {}
+                Err(ClientError::Refused(Error::Overloaded(_) | Error::MemoryQuota(_)))
+                    if retries.pause().await => {}
                 Err(
-                    error @ (ClientError::Refused(Error::ReplicaBehind { .. }) | ClientError::Timeout { .. }),
+                    error @ (ClientError::Refused(
+                        Error::ReplicaBehind { .. } | Error::HistoryUnreadable { .. },
+                    )
+                    | ClientError::Timeout { .. }),
                 ) => {
                     self.is_unreadable.store(true, Relaxed);
                     return Err(error);

@@ -72,10 +72,6 @@ impl Service for Ro {
         Handled::Stream(replies.take_until(self.state.clone().detached_too_long()).boxed())
     }
 
-    fn epoch_ids_since(&self) -> Option<Lsn> {
-        self.state.identity.lock().as_ref()?.history.ids_since()
-    }
-
     fn write_target(&self) -> Option<WriteTarget> {
         // The link changes only under this lock.
         let info = self.state.link_info.lock();

@@ -102,10 +102,6 @@ impl Service for Rw {
         }
     }
 
-    fn epoch_ids_since(&self) -> Option<Lsn> {
-        self.wal.history().ids_since()
-    }
-
     fn write_target(&self) -> Option<WriteTarget> {
         Some(WriteTarget::new(self.attacher.welcome.cluster_id, None))
     }

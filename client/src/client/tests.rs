@@ -163,39 +163,33 @@ async fn an_invalid_request_is_not_retried() {
 
 /// For every cause of an unknown outcome, the node must receive the write exactly once.
 #[tokio::test]
-async fn a_write_is_never_sent_again_once_it_may_have_happened() {
-    type Unknown = fn() -> Reply;
-    let unknowns: [Unknown; 4] = [
-        || Reply::Close,
-        || Reply::Hang,
-        || Reply::Respond(Response::Error(Error::Unknown("test".into()))),
-        || Reply::Respond(Response::WatchEnded),
-    ];
-    for (nth, unknown) in unknowns.into_iter().enumerate() {
-        let primary = Node::start(rw(&[]), move |_, request| match request {
-            Request::Head { .. } => Reply::Respond(head(1, 8)),
-            _ => unknown(),
-        })
-        .await;
-        let client = connect(&[&primary], LONG).await;
-        // Only a hung request needs the deadline to end it.
-        let writer =
-            if matches!(unknown(), Reply::Hang) { client.with_deadline(MEDIUM) } else { client.clone() };
-        let (name, data) = (shard(), Bytes::from("x"));
+async fn a_write_that_may_have_happened_is_sent_again_only_as_a_retry_of_its_id() {
+    async fn check(unknown: fn() -> Reply) {
+        let primary = Node::start(rw(&[]), move |_, _| unknown()).await;
+        let writer = connect(&[&primary], MEDIUM).await;
+        let name = shard();
         let errors = [
-            writer.compare_and_set(&name, None, data.clone()).await.unwrap_err(),
-            writer.begin(&name, seqno(1), data.clone()).await.unwrap_err(),
+            writer.compare_and_set(&name, None, "x".into()).await.unwrap_err(),
+            writer.begin(&name, seqno(1), "x".into()).await.unwrap_err(),
             writer.truncate(&name, seqno(1)).await.unwrap_err(),
-            writer.append(&name, data).await.unwrap_err(),
+            writer.append(&name, "x".into()).await.unwrap_err(),
         ];
         for error in errors {
-            assert_eq!(error.kind(), ErrorKind::Indeterminate, "{nth}: {error}");
+            assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
         }
-        // Once this read returns, the node has received every earlier request.
-        client.head(&name, Consistency::Strong).await.unwrap();
-        let writes = primary.seen().iter().filter(|request| request.is_write()).count();
-        assert_eq!(writes, 4, "{nth}");
+        let attempts = primary.attempts();
+        assert_eq!(attempts.len(), primary.seen().len(), "every write has an id");
+        for (nth, attempt) in attempts.iter().enumerate() {
+            assert_eq!(attempt.is_retry, attempts[..nth].iter().any(|earlier| earlier.id == attempt.id));
+        }
+        assert_eq!(attempts.iter().filter(|attempt| !attempt.is_retry).count(), 4);
     }
+    tokio::join!(
+        check(|| Reply::Close),
+        check(|| Reply::Hang),
+        check(|| Reply::Respond(Response::Error(Error::Unknown("test".into())))),
+        check(|| Reply::Respond(Response::WatchEnded)),
+    );
 }
 
 #[tokio::test]
@@ -309,24 +303,6 @@ async fn a_strong_read_reflects_the_position_at_its_start() {
     let later = async { client.observe(Lsn::new(96)) };
     let (read, ()) = tokio::join!(biased; client.head(&shard, Consistency::Strong), later);
     assert_eq!(read.unwrap().reflects.lsn, Lsn::new(80));
-}
-
-#[tokio::test]
-async fn an_append_takes_the_head_from_the_mismatch() {
-    let primary = Node::start(rw(&[]), |nth, _| {
-        let mismatch = |number| Response::Mismatch { head: Some(seqno(number)), lsn: Lsn::new(64) };
-        Reply::Respond([head(1, 8), mismatch(5), mismatch(7), committed(8, 80)][nth].clone())
-    })
-    .await;
-    let client = connect(&[&primary], LONG).await;
-    assert_eq!(client.append(&shard(), Bytes::from("x")).await.unwrap(), (seqno(8), Lsn::new(80)));
-    let expected = |request| match request {
-        Request::CompareAndSet { expected, .. } => expected.map(Seqno::get),
-        Request::Head { .. } => None,
-        other => panic!("{other:?}"),
-    };
-    let seen: Vec<_> = primary.seen().into_iter().map(expected).collect();
-    assert_eq!(seen, [None, Some(1), Some(5), Some(7)]);
 }
 
 #[tokio::test]

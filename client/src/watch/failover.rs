@@ -88,7 +88,12 @@ impl Failover {
     /// Restarts the deadline if an RO rejected a strong read with `ReplicaBehind`. A watch thus outlasts an outage of
     /// the RW while an RO is up.
     pub(crate) fn strong_read_failed(&mut self, role: Role, error: &ClientError) {
-        if role == Role::Ro && matches!(error, ClientError::Refused(Error::ReplicaBehind { .. })) {
+        if role == Role::Ro
+            && matches!(
+                error,
+                ClientError::Refused(Error::ReplicaBehind { .. } | Error::HistoryUnreadable { .. })
+            )
+        {
             self.retries.extend_deadline(self.client.expiry());
         }
     }

@@ -376,10 +376,8 @@ mod tests {
             text_of([rw])
         };
         assert!(!text(json!({ "paused": true })).contains("retention"));
-        let text =
-            text(json!({ "policies": 2, "passes": 3, "removed_entries": 4, "clock_lag_ms": 7_200_000 }));
+        let text = text(json!({ "policies": 2, "passes": 3, "removed_entries": 4 }));
         assert!(text.contains("retention on rw: 2 policies; 4 entries removed in 3 passes\n"), "{text}");
-        assert!(text.contains("expire 2h late"), "{text}");
     }
 
     fn ro_with_lease(state: &str) -> NodeStatus {
@@ -393,21 +391,20 @@ mod tests {
     }
 
     #[test]
-    fn read_leases_are_shown_for_nodes_of_any_version() {
+    fn read_leases_are_shown_in_every_state() {
         let mut rw = node("rw", Value::Null);
         let holder = json!({ "name": "far", "address": "b:2", "remaining_ms": 90 });
         let grants = json!({ "duration_ms": 100, "holders": [holder], "suspensions": 1, "expirations": 2 });
         rw.read_lease_grants = serde_json::from_value(grants).unwrap();
         let mut holder = ro_with_lease("held");
         holder.served.insert(SERVED_BY_LEASE.into(), 5);
-        let text = text_of([rw, holder, ro_with_lease("a-later-state"), node("ro", Value::Null)]);
+        let text = text_of([rw, holder, ro_with_lease("a-later-state")]);
         for expected in [
             "commits wait for far",
             "100ms, 1 suspension, 2 expirations",
             "lease 5, local 7",
             "held: ",
             "unknown: ",
-            "not in this node's version",
         ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }

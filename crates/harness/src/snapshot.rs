@@ -58,7 +58,9 @@ async fn once_caught_up<T, F: Future<Output = Result<T, ClientError>>>(
     let began = Instant::now();
     loop {
         match read().await {
-            Err(ClientError::Refused(Error::ReplicaBehind { .. })) if began.elapsed() < deadline => {
+            Err(ClientError::Refused(Error::ReplicaBehind { .. } | Error::HistoryUnreadable { .. }))
+                if began.elapsed() < deadline =>
+            {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             result => return result,

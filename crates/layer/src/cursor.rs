@@ -326,7 +326,7 @@ mod tests {
     use super::*;
     use crate::Writer;
 
-    /// Earlier releases fetch new layers during an upgrade, and know only the columns.
+    /// Files of format 3 have only the columns.
     #[test]
     fn the_columns_and_the_page_directory_give_the_same_rows() {
         let (mut file, range) = (Vec::new(), Lsn::ZERO..Lsn::new(8000));

@@ -53,7 +53,7 @@ impl HealthProbe {
         let texts = |errors: Vec<SecurityError>| errors.iter().map(ToString::to_string).collect();
         let mut health = HealthStatus {
             memory_bytes: Resident::read().map(|resident| resident.total),
-            wall_ms: Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64),
+            wall_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
             has_archive: Some(self.has_archive),
             forwards_writes: self.forwards_writes,
             users_digest: self.guard.users.as_ref().map(|users| users.digest()),

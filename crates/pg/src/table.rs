@@ -118,7 +118,7 @@ impl Shape {
 }
 
 impl Table {
-    /// The only kind of table that release 0.1.0 knows.
+    /// The only kind of table in a catalog of format 1.
     pub(crate) fn standard(schema: &str, name: &str) -> Table {
         let is_native = (schema, name) == (PUBLIC, CONSENSUS);
         Table {

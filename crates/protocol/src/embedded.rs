@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn nested_and_unsorted_prefixes_select_their_union() {
-        let selection: Selection = serde_json::from_str(r#"{"prefixes":["c/","a/x","a/","c/"]}"#).unwrap();
+        let selection: Selection =
+            serde_json::from_str(r#"{"prefixes":["c/","a/x","a/","c/"],"with_bounds":false}"#).unwrap();
         assert_eq!(selection.prefixes(), ["a/", "c/"]);
         let names = ["", "a", "a/", "a/y", "b", "c/1", "d"];
         assert_eq!(

@@ -132,11 +132,6 @@ impl History {
         self.current().map_or(Epoch::NONE, |current| current.epoch)
     }
 
-    /// The start of the first epoch that has an [id](EpochStart::id). All later ones have one too.
-    pub fn ids_since(&self) -> Option<Lsn> {
-        self.0.iter().find(|epoch| epoch.id.is_some()).map(|epoch| epoch.start)
-    }
-
     /// The start of the record after position `end`: `end` itself, or the next epoch's start if the log jumps
     /// there.
     pub fn next_start(&self, end: Lsn) -> Lsn {

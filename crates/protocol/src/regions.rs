@@ -52,7 +52,7 @@ pub mod log {
     /// sets a bit no later than the awaited record's tail, and clears it with a later tail.
     ///
     /// The highest bits are [`UNORDERED`] and [`READ_LEASES`]. The RO sets both before it opens the link, so a clear
-    /// bit is always the RW's statement, and never a write that is still under way.
+    /// [`READ_LEASES`] is always the RW's statement, and never a write that is still under way.
     pub const AWAITED: usize = EPOCH + 4;
     /// The number of control words in one write, starting at [`EPOCH`].
     pub const CONTROL_WORDS: usize = 5;

@@ -87,7 +87,7 @@ mod tests {
         for (word, value, state) in [
             (log::EPOCH, 0, ReadLeaseState::Waiting),
             (log::EPOCH, 1, ReadLeaseState::Unsupported),
-            (log::READ_LEASE_US, 100, ReadLeaseState::Waiting),
+            (log::AWAITED, log::READ_LEASES, ReadLeaseState::Waiting),
             (log::SUSPENDED_UNTIL, 1000, ReadLeaseState::Waiting),
             (log::SUSPENDED_UNTIL, 1001, ReadLeaseState::Suspended),
         ] {

@@ -12,9 +12,9 @@ use crate::export::{EXPORTS_MAX, Export, Extent};
 use crate::memory::WORD_BYTES;
 
 const WORDS: usize = announce::WORDS + 2 * EXPORTS_MAX;
-/// In place of the last remote key, which has only 32 bits. Releases up to 0.1.1 ignore the key of an unused export.
+/// In place of the last remote key, which has only 32 bits.
 const DIRECT_READS: u64 = 1 << 32;
-/// In place of the last address, which is aligned. Releases that do not send it ignore the address of an unused export.
+/// In place of the last address, which is aligned.
 const ESTABLISHED: u64 = 1;
 
 /// What a side says in the words of an unused export. Without one, the peer receives both as false.

@@ -226,7 +226,12 @@ fn withheld(reply: Reply) -> Reply {
         Reply::Recorded { .. } => Error::Unknown(
             "the write's receipt is in the log, but this node lost its etcd leader lease".into(),
         ),
-        Reply::Error(error @ (Error::Unknown(_) | Error::IdExpired | Error::ReplicaBehind { .. })) => error,
+        Reply::Error(
+            error @ (Error::Unknown(_)
+            | Error::IdExpired
+            | Error::ReplicaBehind { .. }
+            | Error::HistoryUnreadable { .. }),
+        ) => error,
         _ => Error::NotWritable { rw: String::new() },
     })
 }

@@ -40,8 +40,6 @@ impl Reading {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Vote {
     Clock(Reading),
-    /// It is of a release that reports no clock, and does not count.
-    Abstains,
     /// It counts, and agrees with no clock.
     Unreachable,
 }
@@ -160,10 +158,10 @@ impl ExpiryClock {
 
     /// Trusts the time on which a majority of at least two members agrees. `votes` has one for each other member.
     pub(super) fn count(&mut self, votes: &[Vote]) {
-        let (own, mut members) = (self.last.offset(), 1);
+        let own = self.last.offset();
+        let members = 1 + votes.len();
         let mut offsets = vec![own];
         for vote in votes {
-            members += usize::from(!matches!(vote, Vote::Abstains));
             if let Vote::Clock(reading) = vote {
                 offsets.push(reading.offset());
             }

@@ -161,17 +161,17 @@ async fn visit(rw: &Rw, member: &Member) -> Vote {
     let Ok(Some((connection, report))) = timeout(REQUEST_TIMEOUT, request).await else {
         return Vote::Unreachable;
     };
-    let reading = report.health.wall_ms.map(|ms| rw.timekeeper.reading(ms));
+    let reading = rw.timekeeper.reading(report.health.wall_ms);
     let record = {
         let state = read(rw);
         state.clock.outdates(state.shared.get(&member.node)).then(|| state.clock.record().clone())
     };
     if let Some(record) = record
-        && (reading.is_none() || share(rw, &connection, record.clone()).await.is_some())
+        && share(rw, &connection, record.clone()).await.is_some()
     {
         rw.timekeeper.state.lock().shared.insert(member.node, record);
     }
-    reading.map_or(Vote::Abstains, Vote::Clock)
+    Vote::Clock(reading)
 }
 
 async fn share(rw: &Rw, connection: &Connection, record: ClockRecord) -> Option<()> {

@@ -130,7 +130,7 @@ async fn a_plain_append_names_the_command_that_settles_it() {
         held.respond(&response).await
     };
     let relay = Relay::with_hook(rw, lose_responses).await;
-    let (code, failure) = cli_at(relay.address(), "append s one --timeout 2s").json().await;
+    let (code, failure) = cli_at(relay.address(), "append s one --deadline 2s").json().await;
     assert_eq!((code, &failure["error"]["seqno"]), (4, &json!(1)), "{failure}");
     let advised = failure["error"]["message"].as_str().unwrap().split('`').nth(1).unwrap();
     assert_eq!(cli_at(rw, &format!("{advised} s one")).json().await.0, 3);

@@ -56,7 +56,7 @@ async fn a_paused_ro_catches_up(transport: &str) {
     load.stop().await.assert_linearizable();
     assert_equal(&cluster.rw, ro).await;
     assert_eq!(ro.status().await.epoch, epoch);
-    assert_eq!(ro.log().matches("follow: attached to the RW").count(), 1, "on the link that it had");
+    assert_eq!(ro.log().matches("link: attached to the RW").count(), 1, "on the link that it had");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -125,7 +125,7 @@ async fn the_exit_code_is_that_of_the_write() {
             _ => Action::Forward,
         };
         // The command resends a lost write until its deadline.
-        let with_mode = format!("{args} --commit applied:2 --timeout 1s");
+        let with_mode = format!("{args} --commit applied:2 --deadline 1s");
         let (code, json) =
             interleave(rw, async |relay| cli_at(relay, &with_mode).json().await, lose_write).await;
         assert!(code == 4 && json.to_string().contains("Repeat this command"), "{json}");

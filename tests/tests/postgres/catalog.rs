@@ -20,11 +20,13 @@ async fn roomy(transports: &[&str]) -> Cluster {
 }
 
 #[tokio::test]
-async fn ddl_keeps_few_versions_of_a_large_catalog() {
-    let cluster = roomy(&["shm"]).await;
+async fn ddl_converts_a_large_catalog_and_keeps_few_versions() {
+    let flags = [PG_LISTEN, ("entry-bytes-max", "256KiB"), ("ring-bytes", "2MiB"), ("segment-bytes", "1MiB")];
+    let cluster = Cluster::start_of_equals(&flags, &["shm"]).await;
+    cluster.history().waive("SQL clients write the entries");
     let (client, catalog) = (cluster.client().await, shard("@pg/tables"));
     // Earlier releases kept every version. The last is too large to decode or encode on the session's thread.
-    for count in [1, 2, 2500] {
+    for count in [1, 2, 2100] {
         let tables = Vec::from_iter((0..count).map(|n| ("public", format!("old{n}"))));
         client.append(&catalog, json!({ "schemas": [], "tables": tables }).to_string().into()).await.unwrap();
     }
@@ -36,11 +38,15 @@ async fn ddl_keeps_few_versions_of_a_large_catalog() {
     }))
     .await;
     let kept = client.scan(&catalog, Seqno::ZERO, 100, Consistency::Strong).await.unwrap().entries;
-    assert_eq!(Vec::from_iter(kept.iter().map(|entry| entry.seqno.get())), Vec::from_iter(9..=14));
-    let stored: serde_json::Value = serde_json::from_slice(&kept[5].data).unwrap();
-    assert_eq!(stored["tables"].as_array().unwrap().len(), 2512, "it still has format 1");
+    assert_eq!(Vec::from_iter(kept.iter().map(|entry| entry.seqno.get())), Vec::from_iter(13..=14));
+    let stored: serde_json::Value = serde_json::from_slice(&kept[1].data).unwrap();
+    assert_eq!(
+        stored["databases"][""]["public"].as_object().unwrap().len(),
+        2100 + 12 + 1,
+        "with `consensus`"
+    );
     let reader = Raw::connect(&cluster.ros[0].pg_address().await).await.unwrap();
-    play(&mut [reader], "0: SELECT count(*) FROM old2499 => 0\n0: SELECT count(*) FROM t3_2 => 0").await;
+    play(&mut [reader], "0: SELECT count(*) FROM old2099 => 0\n0: SELECT count(*) FROM t3_2 => 0").await;
 }
 
 #[tokio::test]

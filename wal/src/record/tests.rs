@@ -133,7 +133,6 @@ fn the_bytes_of_a_commit_are_those_of_format_2() {
     let (head, rest) = words.split_first_chunk().unwrap();
     let header = Header::decode(head, Lsn::ZERO, EPOCH).unwrap();
     assert_eq!(header.record(rest), Ok(Record::Commit(steps())));
-    assert_eq!(header.record(rest), Err(Flaw::Kind(6)));
 }
 
 proptest! {

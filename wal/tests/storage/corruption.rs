@@ -327,7 +327,7 @@ fn a_crash_while_the_next_epoch_begins_is_harmless() {
     assert_eq!(log.wal.epoch(), epoch.next());
     assert_eq!(fs::metadata(&first).unwrap().len(), BLOCK_BYTES + end.get());
     let names = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
-    assert_eq!(names.filter(|name| name.ends_with(".creating")).collect::<Vec<_>>(), ["state.creating"]);
+    assert_eq!(names.filter(|name| name.ends_with(".creating")).count(), 0);
 }
 
 #[test]

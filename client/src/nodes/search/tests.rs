@@ -1,6 +1,7 @@
 use bytes::Bytes;
+use headwater_protocol::request_id::WriteAttempt;
 use headwater_protocol::status::NodeStatus;
-use headwater_protocol::{Consistency, Epoch, ErrorKind};
+use headwater_protocol::{Consistency, Epoch};
 use uuid::Uuid;
 
 use crate::operation::message::Message;
@@ -37,10 +38,10 @@ async fn requests_leave_a_silent_rw_once_an_ro_knows_its_successor() {
     let ro = Node::start(status, |_, _| Reply::Hang).await;
     let (client, shard) = (client([old.address(), ro.address()]), shard());
     let (written, read) = tokio::join!(write(&client), client.head(&shard, Consistency::Strong));
-    let error = written.unwrap_err();
-    assert_eq!((error.code(), error.kind()), ("connection-lost", ErrorKind::Indeterminate), "{error}");
+    written.unwrap();
     read.unwrap();
-    assert!(!new.seen().iter().any(|request| request.is_write()), "the write must not be sent again");
+    let first = &old.attempts()[0];
+    assert_eq!(new.attempts(), [WriteAttempt { is_retry: true, ..first.clone() }]);
     write(&client).await.unwrap();
 }
 

@@ -15,7 +15,7 @@ pub(super) fn copy_on_write(dir: &Path) -> Check {
         Ok(CopyOnWrite::Segment(file)) => Check::warn(
             &check,
             format!("btrfs, and {} lacks NOCOW", file.display()),
-            "a full disk can stop the node until it starts a new segment; upgrade it, then restart or switch over the RW",
+            "a full disk can stop the node until it starts a new segment; restart or switch over the RW",
         ),
         Ok(CopyOnWrite::Always(name)) => Check::warn(
             &check,

@@ -82,7 +82,10 @@ impl BatchLimit {
                 Ok(Outcome::Conflict { head, .. }) => return Ok(Written::Mismatch(head)),
                 Ok(_) => return Ok(Written::Entries(commit.operations.len())),
                 // If the size was not the cause, the single write reports it.
-                Err(ClientError::Refused(Error::InvalidArgument(_))) => commit.bytes() / 2,
+                Err(
+                    ClientError::Refused(Error::InvalidArgument(_) | Error::OperationFailed { .. })
+                    | ClientError::ShardDeleted { .. },
+                ) => commit.bytes() / 2,
                 Err(error) if error.is_memory_quota() => commit.bytes() / 2,
                 Err(error) => return Err(error),
             };

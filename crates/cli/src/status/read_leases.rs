@@ -22,7 +22,7 @@ pub(super) fn table(out: Output, nodes: &[&NodeStatus]) -> Option<String> {
                 let (verdict, meaning) = describe_state(lease.state);
                 out.verdict(verdict, format!("{}: {meaning}", lease.state.name()))
             }
-            (None, None) => Cell::new("not in this node's version"),
+            (None, None) => continue,
         };
         table.add_row([Cell::new(Name(&node.name)), cell]);
     }

@@ -7,7 +7,7 @@ use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_protocol::order::{Obeyed, Order};
 use headwater_protocol::status::{ElectionStatus, HealthStatus, NodeStatus};
-use headwater_protocol::{Error, Lsn, ShardName};
+use headwater_protocol::{Error, ShardName};
 use headwater_shard_log::{AsyncLog, LogView, ShardLog};
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -27,7 +27,6 @@ trait Role: Send + Sync {
     fn start(&self, admitted: Admitted, origin: Origin<'_>) -> Handled;
     fn settle(&self);
     fn write_target(&self) -> Option<WriteTarget>;
-    fn epoch_ids_since(&self) -> Option<Lsn>;
     fn counters(&self) -> &Arc<Counters>;
     fn shard_log(&self) -> Option<&Arc<ShardLog>>;
     fn stop(&self) -> &Stop;
@@ -47,10 +46,6 @@ impl<S: Service> Role for Running<S> {
 
     fn write_target(&self) -> Option<WriteTarget> {
         S::write_target(&self.0.0)
-    }
-
-    fn epoch_ids_since(&self) -> Option<Lsn> {
-        S::epoch_ids_since(&self.0.0)
     }
 
     fn counters(&self) -> &Arc<Counters> {
@@ -167,7 +162,9 @@ impl Current {
     fn is_role_change(&self, error: &Error) -> bool {
         match (error, *self.roles.read()) {
             (Error::Stopping, Roles::One | Roles::Several(_)) => true,
-            (Error::ReplicaBehind { .. }, Roles::Several(began)) => began.elapsed() < ROLE_START_MAX,
+            (Error::ReplicaBehind { .. } | Error::HistoryUnreadable { .. }, Roles::Several(began)) => {
+                began.elapsed() < ROLE_START_MAX
+            }
             _ => false,
         }
     }
@@ -202,11 +199,6 @@ impl Current {
     /// Which node executes writes, if the current role knows one.
     pub fn write_target(&self) -> Option<WriteTarget> {
         self.role().as_ref()?.write_target()
-    }
-
-    /// The LSN from which the epochs of the current role's log have ids (E6).
-    pub fn epoch_ids_since(&self) -> Option<Lsn> {
-        self.role().as_ref()?.epoch_ids_since()
     }
 
     /// Counts an error that did not come from [`Current::admit`] or [`Current::serve`], and returns it.

@@ -363,7 +363,7 @@ pub(super) fn open(
         let mut role = Role { source, log: log.clone(), loads: 0, lineage: Lineage::default() };
         let (mut delivered, goal) = match role.locate(&start, consistency, origin).await {
             // O2: this node may lag, or hold an abandoned history, so reject the start only after a strong barrier.
-            Err(Error::InvalidArgument(_)) if consistency != Consistency::Strong => {
+            Err(Error::InvalidArgument(_) | Error::HistoryLost(_)) if consistency != Consistency::Strong => {
                 role.locate(&start, Consistency::Strong, origin).await?
             }
             located => located?,

@@ -44,11 +44,6 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// The LSN from which the log's epochs have ids (E6), if any has.
-    fn epoch_ids_since(&self) -> Option<headwater_protocol::Lsn> {
-        None
-    }
-
     /// Whether the strong reads that arrived at `arrival` should wait for [`Service::prefetch`] before they are
     /// handled.
     fn defers_strong_reads(&self, _arrival: Instant) -> bool {

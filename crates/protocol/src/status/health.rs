@@ -52,7 +52,7 @@ pub struct HealthStatus {
     /// On the RW: the latest jump of its wall clock.
     pub clock_jump: Option<ClockJump>,
     /// The node's wall clock, in Unix ms.
-    pub wall_ms: Option<u64>,
+    pub wall_ms: u64,
     /// The longer of the last two WAL writes, or 0 if they are old.
     pub disk_latency_ms: Option<u64>,
     /// On an RO: its latest election, until it has an RW.

@@ -180,8 +180,8 @@ fn a_head_is_one_entry_at_most() {
 
 #[test]
 fn unknown_codes_are_named() {
-    let error = RequestFrame::decode(77, 1, Bytes::from_static(&[0; 4])).unwrap_err();
-    assert_eq!(error.to_string(), "unknown request 77");
+    let error = RequestFrame::decode(63, 1, Bytes::from_static(&[0; 4])).unwrap_err();
+    assert_eq!(error.to_string(), "unknown request 63");
     let error = Response::decode(77, Bytes::new()).unwrap_err();
     assert_eq!(error.to_string(), "unknown response 77");
     assert!(!error.is_argument());
@@ -244,7 +244,7 @@ fn two_sides_talk_in_the_newest_version_that_both_speak() {
 /// The bytes themselves: a change of them is a change of the protocol's version.
 #[test]
 fn the_bytes_on_the_wire_stay_what_they_are() {
-    assert_eq!(opening(CLIENT), *b"HDWTRCLI\x04\0\x01\0\0\0\0\0");
+    assert_eq!(opening(CLIENT), *b"HDWTRCLI\x04\0\x04\0\0\0\0\0");
     assert_eq!(OPENING_BYTES, 16);
     let request = RequestFrame {
         id: 0x0102,

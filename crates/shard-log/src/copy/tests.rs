@@ -70,7 +70,8 @@ fn a_copy_has_only_the_selection_and_fails_if_it_is_cut_short_or_too_large() {
         (Selection::new(vec!["a".into(), "c".into()], NonZero::new(300)), Vec::new());
     write(&source(), &selection, &mut bytes, || Lsn::new(1)).unwrap();
     let copy = read(&mut &bytes[..], u64::MAX).unwrap().log;
-    assert_eq!((copy.len(), copy.tombstones(), copy.bounds("a").unwrap().lo), (1, 1, seqno(300)));
+    assert_eq!((copy.len(), copy.tombstones(), copy.bounds("a")), (1, 1, source().bounds("a")));
+    assert_eq!(copy.read("a", |shard| shard.entries_from(Seqno::ZERO).count()), Some(300));
     let failure = |mut bytes: &[u8], memory_max| read(&mut bytes, memory_max).err().map(|error| error.kind());
     assert_eq!(failure(&bytes, copy.memory_bytes() - 1), Some(ErrorKind::QuotaExceeded));
     assert_eq!(failure(&bytes[..bytes.len() - 16], u64::MAX), Some(ErrorKind::UnexpectedEof));

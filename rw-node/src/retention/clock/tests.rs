@@ -2,7 +2,7 @@ use headwater_protocol::{Epoch, EpochStart};
 use uuid::Uuid;
 
 use super::Doubt::{Ahead, Behind, Unknown};
-use super::Vote::{Abstains, Unreachable};
+use super::Vote::Unreachable;
 use super::*;
 
 const NOW: u64 = 1_800_000_000_000;
@@ -74,14 +74,12 @@ fn t5_a_majority_of_at_least_two_clocks_decides() {
     let other = vote(NOW - DAY);
     for (votes, expected) in [
         (&[][..], Some(Unknown)),
-        (&[Abstains, Abstains], Some(Unknown)),
         (&[other], Some(Unknown)),
         (&[other, Unreachable], Some(Unknown)),
         (&[same, Unreachable, Unreachable], Some(Unknown)),
         (&[same], None),
         (&[same, other], None),
         (&[same, Unreachable], None),
-        (&[same, Abstains, Abstains], None),
         (&[other, other], Some(Ahead(DAY))),
     ] {
         let mut clock = ExpiryClock::new(None, None, NOW);

@@ -10,14 +10,17 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::time::Instant;
 
 use headwater_harness::cluster::{Cluster, Node, PATIENCE, eventually};
+use headwater_protocol::request::Request;
+use headwater_protocol::response::Response;
 use headwater_protocol::status::{ReadLeaseState, SERVED_BY_LEASE};
 use headwater_protocol::{Consistency, Served, ShardName};
-use headwater_tests::kit::{NodeExt, Process};
+use headwater_tests::kit::NodeExt;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::client_protocol_2::call;
 use crate::pins::{self, fields};
-use crate::support::{LONG_LEASE, cli, closed_address, fixture_lines, fixture_value};
+use crate::support::{LONG_LEASE, closed_address, fixture_lines, fixture_value};
 
 // Operations, regions, and access rights of regions.
 const WRITE: u64 = 1;
@@ -170,9 +173,13 @@ async fn an_rw_ships_to_a_scripted_ro() {
     // The RW echoes the RO's clock, which grants the epoch lease.
     outgoing.write(PROGRESS, 8, &[0, 0, 0, 1234, 0]);
     assert_eq!(incoming.wait_for(LOG, 13, 1), 1234);
-    let mut write =
-        Process::spawn(&mut cli(cluster.dir.path(), cluster.rw.address(), "cas s --expected none payload"));
-    let lsn = write.json_line().unwrap()["lsn"].as_u64().unwrap();
+    // Without a request id, the record is a plain append.
+    let shard = ShardName::new("s").unwrap();
+    let write = Request::CompareAndSet { shard, expected: None, data: "payload".into(), commit: None };
+    let Response::Committed { lsn, .. } = call(&cluster.rw, 60_000, write) else {
+        panic!("the write failed")
+    };
+    let lsn = lsn.get();
     incoming.wait_for(LOG, 9, lsn);
     incoming.wait_for(LOG, 10, lsn);
     assert_eq!(

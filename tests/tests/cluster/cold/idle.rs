@@ -145,7 +145,7 @@ async fn h7_an_unreadable_head_is_an_error_on_nodes_and_embedded_replicas() {
     for error in
         [rw.head(&lost[0], Strong, PATIENCE).await.err(), rw.heads(&lost, Strong, PATIENCE).await.err()]
     {
-        assert!(matches!(error, Some(ClientError::Refused(Error::ReplicaBehind { .. }))), "{error:?}");
+        assert!(matches!(error, Some(ClientError::Refused(Error::HistoryUnreadable { .. }))), "{error:?}");
     }
     // The replica's reads go to the RW, and are repeated until the shard has a new head.
     let (head, heads, ()) = tokio::join!(biased; replica.head(&lost[0], Eventual), replica.heads(&lost, Eventual), extend(&cluster.rw, 0..1, 1));

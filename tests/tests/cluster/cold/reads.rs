@@ -90,7 +90,7 @@ async fn h7_without_another_copy_only_reads_of_the_corrupt_entries_fail() {
         .await;
     let rw = cluster.rw.direct().await;
     match rw.scan(&name("a"), seqno(0), 1000, Strong, PATIENCE).await {
-        Err(ClientError::Refused(Error::ReplicaBehind { why, .. })) => {
+        Err(ClientError::Refused(Error::HistoryUnreadable { why, .. })) => {
             assert!(why.contains("checksum"), "{why}")
         }
         other => panic!("{:?}", other.map(|scan| scan.entries.len())),

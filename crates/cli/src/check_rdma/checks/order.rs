@@ -7,8 +7,7 @@ use headwater_rdma::{LinkError, Post, Region, Source, Transfer};
 use super::{Check, Measured, pattern};
 use crate::check_rdma::side::{DATA, Fault, LOG, LOG_DATA_WORDS, SIGNAL, Side};
 
-const ADVICE: &str = "nodes of this version tolerate this; for earlier ones, disable relaxed PCIe ordering and out-of-order \
-     placement on the NIC, or set transport = \"tcp\"";
+const ADVICE: &str = "nodes tolerate this, so no action is needed";
 
 pub(super) const SEPARATE: Check =
     Check { name: "write order", initiator: write_separately, owner: verify, links: 1, advice: ADVICE };

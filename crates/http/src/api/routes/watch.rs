@@ -6,7 +6,7 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use headwater_json::{EntryJson, SeqnoJson};
 use headwater_node::{Operation, Read, Reply};
-use headwater_protocol::{Consistency, EntryMeta, Error, Lsn, Seqno};
+use headwater_protocol::{Consistency, EntryMeta, Error, Seqno};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -39,15 +39,13 @@ struct Position {
     next: u64,
     /// The LSN of the entry before it, or 0 if that is unknown. No failover reuses an LSN (E2).
     lsn: u64,
-    /// That entry's time, because a rollback does reuse LSNs. Nodes before log format 4 cannot parse it, so it is
-    /// present only in epochs with an id (E6).
+    /// That entry's time, if it is known, because a rollback does reuse LSNs (E6).
     time_ms: Option<u64>,
 }
 
 impl Position {
-    fn after(seqno: Seqno, meta: Option<EntryMeta>, ids_since: Option<Lsn>) -> Position {
-        let time_ms =
-            meta.zip(ids_since).and_then(|(meta, since)| (meta.lsn > since).then_some(meta.time_ms));
+    fn after(seqno: Seqno, meta: Option<EntryMeta>) -> Position {
+        let time_ms = meta.map(|meta| meta.time_ms);
         Position { next: seqno.get() + 1, lsn: meta.map_or(0, |meta| meta.lsn.get()), time_ms }
     }
 
@@ -109,10 +107,9 @@ async fn produce(mut producer: Producer, start: Option<Position>, follow: bool) 
         let (Reply::Watched { entries, .. }, metas) = producer.next(&mut replies).await? else {
             return Err(ApiError::unexpected_reply());
         };
-        let ids_since = producer.call.api.current.epoch_ids_since();
         let write = |out: &mut Buffer| {
             entries.iter().enumerate().try_for_each(|(index, entry)| {
-                position = Position::after(entry.seqno, metas.get(index), ids_since);
+                position = Position::after(entry.seqno, metas.get(index));
                 let entry = out.deferred.take(EntryJson::new(entry, metas.get(index)));
                 write_event(out, "message", Some(&position), &entry)
             })
@@ -127,12 +124,9 @@ async fn end_of_shard(call: &Call) -> Result<Position> {
     let (Reply::Heads { mut shards, .. }, metas) = call.read(read).await? else {
         return Err(ApiError::unexpected_reply());
     };
-    let ids_since = call.api.current.epoch_ids_since();
     match shards.pop().flatten() {
         Some(shard) if shard.deleted => Err(Error::shard_deleted(&shard.name, shard.head).into()),
-        shard => {
-            Ok(shard.map(|shard| Position::after(shard.head, metas.get(0), ids_since)).unwrap_or_default())
-        }
+        shard => Ok(shard.map(|shard| Position::after(shard.head, metas.get(0))).unwrap_or_default()),
     }
 }
 

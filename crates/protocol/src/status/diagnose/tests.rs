@@ -43,7 +43,7 @@ fn kinds(problems: &[Problem]) -> Vec<ProblemKind> {
 fn each_degraded_state_is_found_and_nothing_else() {
     let cases: &[(&str, Value, &[ProblemKind])] = &[
         ("rw", json!({}), &[]),
-        ("ro", json!({ "/health": null, "/failover": null, "/read_lease": null }), &[]),
+        ("ro", json!({ "/health": {}, "/failover": {}, "/read_lease": null }), &[]),
         ("rw", json!({ "/disk_full": true, "/fsync_off": true }), &[DiskFull, FsyncOff]),
         ("ro", json!({ "/disk_full": true, "/health/disk_wait_ms": 9000 }), &[DiskFull]),
         ("ro", json!({ "/health/disk_wait_ms": 5001 }), &[DiskStalled]),

@@ -116,8 +116,7 @@ fn w10_no_stale_write_succeeds_after_a_deletion() {
         for stale in [test.cas("a", None), test.cas("a", Some(0)), begun, cut] {
             assert_eq!((stale.reply, stale.after), (Reply::Error(refused.clone()), lsn));
         }
-        let Error::InvalidArgument(why) = refused else { panic!("{refused}") };
-        let refused = Error::InvalidArgument(format!("{why} (the commit's operation at index 1)"));
+        let refused = Error::ShardDeleted { shard: "a".into(), head: seqno(0), operation: Some(1) };
         assert_eq!(test.commit(Commit::new().append(&name("b"), "").append(&a, "")), (Err(refused), lsn));
         for expected in [None, Some(seqno(0))] {
             assert!(!test.holds(Condition::Head { shard: a.clone(), expected }));

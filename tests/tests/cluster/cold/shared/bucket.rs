@@ -46,7 +46,7 @@ async fn a4_a_new_ro_serves_before_it_reads_an_archived_file_and_can_become_the_
     let head = ro.direct().await.head(&name("a"), Strong, PATIENCE).await.unwrap();
     assert_eq!(head.entry.unwrap().data, data("a", end - 1));
     let refused = ro.direct().await.scan(&name("a"), seqno(0), 1, Strong, PATIENCE).await.unwrap_err();
-    assert!(matches!(refused, ClientError::Refused(Error::ReplicaBehind { .. })), "{refused}");
+    assert!(matches!(refused, ClientError::Refused(Error::HistoryUnreadable { .. })), "{refused}");
     until_shown(&ro, OffloadFailing).await;
     let status = ro.history_status().await;
     assert!(

@@ -27,7 +27,7 @@ async fn assert_lacks(node: &Node, shard: &str, lost: &[u64], kept: Range<u64>) 
     let scan = async |from| connection.scan(&name(shard), seqno(from), 100_000, Strong, PATIENCE).await;
     for from in lost {
         let result = scan(*from).await.map(|scan| scan.entries.len());
-        assert!(matches!(result, Err(ClientError::Refused(Error::ReplicaBehind { .. }))), "{result:?}");
+        assert!(matches!(result, Err(ClientError::Refused(Error::HistoryUnreadable { .. }))), "{result:?}");
     }
     assert_entries(shard, &scan(kept.start).await.unwrap().entries, kept);
 }
