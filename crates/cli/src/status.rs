@@ -377,7 +377,7 @@ mod tests {
         };
         assert!(!text(json!({ "paused": true })).contains("retention"));
         let text = text(json!({ "policies": 2, "passes": 3, "removed_entries": 4 }));
-        assert!(text.contains("retention on rw: 2 policies; 4 entries removed in 3 passes\n"), "{text}");
+        assert!(text.ends_with("retention on rw: 2 policies; 4 entries removed in 3 passes"), "{text}");
     }
 
     fn ro_with_lease(state: &str) -> NodeStatus {

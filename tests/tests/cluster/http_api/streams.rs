@@ -56,7 +56,8 @@ async fn a_watch_resumes_and_reports_removed_entries() {
     for seqno in 0..3 {
         let lsn = rw.call("POST /shards/a", "x").await.ok()["lsn"].take();
         let (id, entry) = watch.event("message").await;
-        assert_eq!((&entry["seqno"], &id), (&json!(seqno), &format!("{}-{lsn}", seqno + 1)));
+        assert_eq!(entry["seqno"], seqno);
+        assert!(id.starts_with(&format!("{}-{lsn}-", seqno + 1)), "{id}");
         ids.push(id);
     }
     rw.call("DELETE /entries/a?cut=1", "").await.ok();

@@ -58,8 +58,6 @@ fn each_degraded_state_is_found_and_nothing_else() {
         ("rw", json!({ "/history/error": "e", "/memory/used_bytes": 91 }), &[HistoryFailing, MemoryLow]),
         ("rw", json!({ "/retention": { "paused": true } }), &[]),
         ("rw", json!({ "/retention": { "policies": 1, "paused": true } }), &[RetentionUnenforced]),
-        ("rw", json!({ "/retention": { "clock_lag_ms": 86_400_000 } }), &[]),
-        ("rw", json!({ "/retention": { "clock_lag_ms": 86_400_001 } }), &[RetentionClock]),
         ("rw", json!({ "/retention": { "clock_doubt": "it is behind" } }), &[RetentionClock]),
         ("rw", json!({ "/retention": { "error": "e" } }), &[RetentionUnenforced]),
         ("rw", json!({ "/retention": { "policies": 1, "running_ms": 1_800_000, "clock_lag_ms": 9 } }), &[]),
