@@ -187,6 +187,9 @@ impl Cluster {
         // With elections, faults last for several seconds, so the clients pause for longer.
         let slowdown = if self.has_elections() { 5 } else { 1 };
         let ms = |ms| Duration::from_millis(ms) * slowdown;
+        if self.has(Feature::FormatUpgrade) {
+            format_upgrade::record_old_entries(load.history()).await;
+        }
         for node in 0..NODES {
             self.is_bootstrapping = node == 0;
             self.spawn(node);
@@ -257,7 +260,11 @@ impl Cluster {
         if self.has(Feature::ClusterRollback) {
             self.check_branch().await?;
         }
-        retained.verify(&self.verify(&history).await?)?;
+        let contents = self.verify(&history).await?;
+        retained.verify(&contents)?;
+        if self.has(Feature::FormatUpgrade) {
+            format_upgrade::check_old_entries(&contents)?;
+        }
         self.check_history_files().await?;
         self.check_format().await?;
         self.follow_procedures(&history).await
