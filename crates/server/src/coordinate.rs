@@ -272,7 +272,6 @@ fn security(config: &Config) -> Security {
         ca: config.etcd_tls_ca.clone(),
         cert: config.etcd_tls_cert.clone(),
         key: config.etcd_tls_key.clone(),
-        ..Security::default()
     }
 }
 
