@@ -1,6 +1,6 @@
 //! The background jobs that keep a data directory in order. `docs/internals/rules.md` has the U rules.
 //!
-//! Each round of a [`Job`] observes the node, asks the [planner](plan) what is due, and does that. [`run`] repeats the
+//! Each round of a [`Job`] observes the node, asks the [planner](plan) what is due, and does that. `run` repeats the
 //! rounds, backs off after a failure and reports it, and [`Workers`] owns the threads.
 //!
 //! | Thread | Job | Code |

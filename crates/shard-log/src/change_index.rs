@@ -18,7 +18,7 @@ const GROUP_BLOCKS_MAX: usize = 128;
 pub struct Wanted {
     /// One of their names has changed at or after this LSN.
     pub changed_from: Lsn,
-    /// One of their names was [scheduled](crate::schedule) for a time below this.
+    /// One of their names was scheduled for a time below this.
     pub due_before: u64,
 }
 
