@@ -264,6 +264,7 @@ impl Cluster {
         retained.verify(&contents)?;
         if self.has(Feature::FormatUpgrade) {
             format_upgrade::check_old_entries(&contents)?;
+            self.count("format-upgrade");
         }
         self.check_history_files().await?;
         self.check_format().await?;
