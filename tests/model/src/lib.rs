@@ -18,11 +18,11 @@
 //! `Mutant` enum of rules that can be broken one at a time. The tests expect a violation from each mutant,
 //! which shows that the model can detect it.
 //!
-//! `cargo test -p headwater-model` checks the scenarios in `tests/states.rs`. The program checks any other,
+//! `cargo test -p headwater-model` checks the scenarios in `tests/states.rs`. The example `check` checks any other,
 //! and `--help` lists each model's options:
 //!
 //! ```sh
-//! cargo run -p headwater-model -- failover --batched --nodes 4 --promotions failover,failover
+//! cargo run -p headwater-model --example check -- failover --batched --nodes 4 --promotions failover,failover
 //! ```
 //!
 //! The checker is [`stateright`], whose linearizability tester also validates the history checker. A model in

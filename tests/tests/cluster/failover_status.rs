@@ -18,6 +18,10 @@ async fn until_tolerates(rw: &Node, writes: usize, failover: usize) -> String {
 async fn a_lost_etcd_member_is_reported_until_it_returns() {
     let mut members = Etcd::members(3);
     Etcd::start_all(&mut members).await;
+    // The last member is killed. If it were etcd's leader, the others would count as down until they had elected the next.
+    if members[2].is_leader().await {
+        members.swap(0, 2);
+    }
     let endpoints = Vec::from_iter(members.iter().map(Etcd::endpoint)).join(",");
     let flags = [("commit", "flushed:1"), ("etcd", &*endpoints), ("etcd-ttl", "10s")];
     let cluster = Cluster::start(&flags, &["tcp", "tcp"]).await;

@@ -60,6 +60,10 @@ fn build(output_dir: &Path, ablations: bool) -> Result<(), String> {
     }
     if ablations {
         cargo.args(["--bin", ABLATIONS, "--features=headwater-server/ablations"]);
+        // The feature makes Cargo compile these crates again, and one short test does not repay optimizing them.
+        for package in ["headwater-ro-node", "headwater-rw-node"] {
+            cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
+        }
     } else {
         cargo.args(["--bin=rw-node", "--bin=ro-node", "--bin=headwater", "--bin", TEST_APPLICATION]);
         cargo.arg("--bin=released-program");

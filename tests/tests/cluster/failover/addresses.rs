@@ -294,9 +294,10 @@ async fn move_with_new_names(flags: &[(&'static str, &str)], ros: usize) {
     }
 }
 
+/// The tables of `headwater-failover` cover the other sizes and quorums.
 #[tokio::test(flavor = "multi_thread")]
-async fn f3_a_cluster_of_any_size_moves_to_new_names_and_addresses_without_an_operator() {
-    for (commit, ros) in [("local", 0), ("local", 2), ("flushed 1", 1), ("flushed 1", 2), ("flushed 2", 3)] {
+async fn f3_a_cluster_moves_to_new_names_and_addresses_without_an_operator() {
+    for (commit, ros) in [("local", 0), ("local", 2), ("flushed 1", 2)] {
         let etcd = Etcd::start().await;
         let with_etcd = [("commit", commit), ("etcd", etcd.endpoint())];
         tokio::join!(move_with_new_names(&with_etcd[..1], ros), move_with_new_names(&with_etcd, ros));
