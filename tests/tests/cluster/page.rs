@@ -110,7 +110,8 @@ async fn the_page_shows_sizes_and_a_failing_archive() {
     browser.show(1120, 480, false);
     until_headline(&mut browser, "All is well").await;
     cluster.rw.until("it is archived", |status| status.positions.archived == status.positions.visible).await;
-    archive.close().unwrap();
+    // A recursive removal would race with the archiver's writes.
+    std::fs::rename(path, cluster.dir.path().join("lost-archive")).unwrap();
     let shard = shard("a");
     cluster.client().await.compare_and_set(&shard, None, "abc".into()).await.unwrap();
     until_headline(&mut browser, "rw: Archiving fails").await;
