@@ -36,7 +36,8 @@ async fn a_map_starts_from_many_large_and_evicted_heads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn constant_truncates_starve_no_view_and_split_no_commit() {
-    let cluster = Cluster::start(&[STATE_ONLY, ("fsync", "off")], &["shm"]).await;
+    // The RO needs both flags: it serves the views, and if it alone flushed, the writer would outrun its disk.
+    let cluster = Cluster::start_of_equals(&[STATE_ONLY, ("fsync", "off")], &["shm"]).await;
     let client = cluster.ros[0].reader().await;
     let is_done = Cell::new(false);
     let replace = async |number| {
