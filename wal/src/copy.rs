@@ -50,6 +50,7 @@ struct Shared {
 /// - `persisted` is a record's end, and everything before it is durable on this node.
 pub struct LogCopy {
     shared: Arc<Shared>,
+    dir: Arc<DataDir>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -88,6 +89,9 @@ impl LogCopy {
         dir.size_reserve(layout.segment_bytes);
         dir.replenish_reserve();
         dir.health().set_full(false);
+        dir.space.set_ring_bytes(identity.ring_bytes);
+        // The queue needs a budget before the first segment, and a directory without a log has none yet.
+        dir.update_budget();
         let shared = Arc::new(Shared {
             queue: Mutex::new(Queue::new(layout.segment_bytes)),
             changed: Condvar::new(),
@@ -101,7 +105,7 @@ impl LogCopy {
             identity,
             end: end.lsn,
             should_abort: Box::new(should_abort),
-            dir,
+            dir: dir.clone(),
         };
         let thread_shared = shared.clone();
         let mut on_persisted = on_persisted;
@@ -142,12 +146,15 @@ impl LogCopy {
         };
         let thread = thread::Builder::new().name("wal-copy".into()).spawn(run);
         let thread = thread.map_err(FileError::of("start a thread for", &path))?;
-        Ok(LogCopy { shared, thread: Some(thread) })
+        Ok(LogCopy { shared, dir, thread: Some(thread) })
     }
 
     /// Whether it accepts more records; false while too much is waiting for the disk, or while that is being emptied.
     pub fn has_room(&self) -> bool {
-        self.shared.queue.lock().has_room()
+        let health = self.dir.health();
+        // Once the disk is full there is no space left to protect, and a longer queue keeps strong reads served.
+        let available = || health.budget().filter(|_| !health.is_full()).map(|budget| budget.available_bytes);
+        self.shared.queue.lock().has_room(available)
     }
 
     /// Accepts the remaining records at full speed, because they may have no other copy.
@@ -325,7 +332,9 @@ mod tests {
     fn an_awaited_record_skips_the_batch_window() {
         let queue = Mutex::new(queue::tests::queue_of(1 << 20, 1, 1));
         let shared = Arc::new(Shared { queue, changed: Condvar::new(), persisted: AtomicU64::new(0) });
-        let copy = LogCopy { shared: shared.clone(), thread: None };
+        let temp = tempfile::tempdir().unwrap();
+        let dir = Arc::new(DataDir::open(temp.path()).unwrap());
+        let copy = LogCopy { shared: shared.clone(), dir, thread: None };
         let (sender, batches) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(shared.take(Duration::from_secs(3600))));
         copy.request_flush();

@@ -26,8 +26,7 @@ pub(crate) struct Space {
     subject: Mutex<Subject>,
     /// How far the last checkpoint exceeded its estimate, which omits receipts.
     pub(crate) underestimate: AtomicU64,
-    /// The ring buffer's size, once this node has been the RW.
-    pub(crate) ring_bytes: AtomicU64,
+    ring_bytes: AtomicU64,
     pub(crate) needs_record: Notify,
     is_unmeasurable: AtomicBool,
     /// When the checkpointer last freed what it could.
@@ -51,6 +50,11 @@ impl Space {
     ) {
         let store = store.map(Arc::downgrade).unwrap_or_default();
         *self.subject.lock() = Subject { log: Arc::downgrade(log), store, headroom };
+    }
+
+    /// The default headroom depends on it in both roles: when a link ends, an RO writes all that its ring buffer holds.
+    pub(crate) fn set_ring_bytes(&self, ring_bytes: u64) {
+        self.ring_bytes.store(ring_bytes, Relaxed);
     }
 
     /// When each job last freed what it could.

@@ -270,7 +270,7 @@ impl Wal {
             dir.clear_doubt()?;
         }
         dir.size_reserve(segment_bytes);
-        dir.space.ring_bytes.store(ring_bytes, std::sync::atomic::Ordering::Relaxed);
+        dir.space.set_ring_bytes(ring_bytes);
         ring.append(&head.encode(), record.body());
         tracing::info!(dir = %layout.dir.display(), epoch = %start.epoch, start = %start.start, "log opened");
 

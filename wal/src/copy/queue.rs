@@ -51,7 +51,7 @@ pub(super) struct Queue {
     spare: Vec<u64>,
     /// Set while the newest segment is within the headroom (W12).
     pub(super) throttle: Option<Throttle>,
-    /// Lifts that throttle and the limit of [`Queue::fit`].
+    /// Lifts that throttle, and the limits of the memory quota and of the disk.
     pub(super) ignores_throttle: bool,
 }
 
@@ -70,12 +70,20 @@ impl Queue {
         self.chunks.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    /// `available` returns the free disk space beyond the headroom, if that is known.
+    pub(super) fn has_room(&self, available: impl FnOnce() -> Option<u64>) -> bool {
         match &self.throttle {
             _ if self.ignores_throttle => self.bytes < QUEUED_BYTES_MAX,
             Some(throttle) => self.bytes < QUEUED_BYTES_MIN && throttle.has_ended(),
-            None => self.bytes < self.bytes_max,
+            None => self.bytes < self.bytes_max && self.fits_on_disk(available),
         }
+    }
+
+    /// W12: queued records get applied, and a checkpoint then waits for their flush. If they filled the disk, nothing
+    /// could free it. One segment of them may go into the headroom, and so may the batch that is being written.
+    fn fits_on_disk(&self, available: impl FnOnce() -> Option<u64>) -> bool {
+        let excess = self.bytes.saturating_sub(self.segment_bytes) as u64;
+        excess == 0 || available().is_none_or(|available| excess <= available)
     }
 
     /// Whether waiting for more records would not enlarge the next batch enough to matter.
@@ -197,10 +205,22 @@ pub(super) mod tests {
     fn h6_the_backlog_is_small_beside_the_memory_quota_until_the_link_has_ended() {
         let mut queue = queue_of(SEGMENT_BYTES, 16, RECORD_WORDS);
         queue.fit(2 << 20);
-        assert!(queue.has_room());
+        assert!(queue.has_room(|| None));
         queue.fit(1 << 20);
-        assert!(!queue.has_room());
+        assert!(!queue.has_room(|| None));
         queue.ignores_throttle = true;
-        assert!(queue.has_room());
+        assert!(queue.has_room(|| None));
+    }
+
+    #[test]
+    fn w12_the_queue_exceeds_the_available_space_by_one_segment_until_the_link_has_ended() {
+        let mut queue = queue_of(SEGMENT_BYTES, 16, RECORD_WORDS);
+        assert!(queue.has_room(|| Some(SEGMENT_BYTES)));
+        assert!(!queue.has_room(|| Some(SEGMENT_BYTES - 1)));
+        queue.ignores_throttle = true;
+        assert!(queue.has_room(|| Some(0)));
+        queue.ignores_throttle = false;
+        queue.take_batch();
+        assert!(queue.has_room(|| Some(0)));
     }
 }

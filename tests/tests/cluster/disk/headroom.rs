@@ -5,10 +5,12 @@ use std::time::Duration;
 use headwater_client::{Commit, RetentionPolicy};
 use headwater_protocol::Consistency::Strong;
 use headwater_protocol::Lsn;
-use headwater_tests::kit::flags::HTTP;
+use headwater_protocol::status::NodeStatus;
+use headwater_tests::kit::flags::{HTTP, LONG_LEASES};
+use headwater_tests::kit::threads::{Trace, named};
 use headwater_tests::kit::{
-    ClusterExt, NodeExt, files_in, mount_small_disk, seqno, shard as name, start_lsn, until_cleared,
-    until_shown,
+    ClusterExt, NodeExt, committed, files_in, mount_small_disk, seqno, shard as name, start_lsn,
+    until_cleared, until_shown,
 };
 
 use super::*;
@@ -169,25 +171,67 @@ async fn w12_one_deletion_empties_a_disk_that_the_log_has_filled() {
     drop(cluster);
 }
 
-/// The RO's disk has room for the live entries, but not for a second of the backlog.
+/// Leaves 4 MiB. That is room for the live entries of [`write_backlog`], but not for the log of 300 commits.
+fn add_ballast(disk: &SmallDisk) {
+    fs::write(disk.path().join("ballast"), vec![0; 8 << 20]).unwrap();
+}
+
+/// Writes commits of 15 kB that leave one entry.
+async fn write_backlog(cluster: &Cluster, commits: u64) {
+    let client = cluster.unrecorded_client().await;
+    let shard = name("s");
+    for next in 0..commits {
+        committed(&client, Commit::new().append(&shard, vec![7; 15_000]).truncate(&shard, seqno(next))).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn w12_an_ro_receives_no_faster_than_it_frees_space() {
     let dir = tempfile::tempdir().unwrap();
     let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
-    fs::write(disk.path().join("ballast"), vec![0; 8 << 20]).unwrap();
+    add_ballast(&disk);
     let cluster = Cluster::start(&[], &[]).await;
-    let client = cluster.unrecorded_client().await;
-    let shard = name("s");
-    for next in 0..400 {
-        _ = client
-            .commit(&Commit::new().append(&shard, vec![7; 15_000]).truncate(&shard, seqno(next)))
-            .await
-            .unwrap();
-    }
+    write_backlog(&cluster, 400).await;
     let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
     ro.set("data-dir", data_dir).set("disk-headroom", "3MiB").start().await;
     cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
     assert!(ro.log().contains("replication slows down"));
+}
+
+/// A checkpoint waits until the applied records are flushed, so they must all fit on the disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_an_ro_with_a_slow_disk_queues_no_more_log_than_it_has_space_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
+    let cluster = Cluster::start(&[LONG_LEASES[0]], &[]).await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "tcp");
+    ro.set("data-dir", data_dir).start().await;
+    cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
+    add_ballast(&disk);
+    let has_noticed =
+        |status: &NodeStatus| status.health.disk.is_some_and(|disk| disk.available_bytes < 4 << 20);
+    ro.until("it has measured the disk again", has_noticed).await;
+    let writer = named(ro.pid(), &["wal-copy"]);
+    let Some(stall) = Trace::attach(&writer, "inject=fdatasync:delay_enter=600s").await else { return };
+    write_backlog(&cluster, 300).await;
+    drop(stall);
+    cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
+}
+
+/// When a link ends, the RO takes all that its ring buffer holds.
+#[tokio::test(flavor = "multi_thread")]
+async fn w12_the_headroom_of_an_ro_has_space_for_its_ring_buffer() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((disk, data_dir)) = disk(dir.path(), "ro") else { return };
+    add_ballast(&disk);
+    // The disk has space for one ring buffer, so a busy machine must not end the link a second time.
+    let mut cluster = Cluster::start(&[("ring-bytes", "2MiB"), ("lease", "3s")], &[]).await;
+    write_backlog(&cluster, 400).await;
+    let mut ro = cluster.ro("ro", cluster.rw.address(), "shm");
+    ro.set("data-dir", data_dir).start().await;
+    ro.logged("replication slows down").await;
+    cluster.rw.restart().await;
+    cluster.rw.on_an_ros_disk(cluster.rw.status().await.positions.flushed.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
