@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use headwater_protocol::LastRecord;
 use headwater_shard_log::ShardLog;
-use headwater_wal::{DataDir, LogIdentity, LogState, Received, Record};
-
-use crate::write::commit::Committer;
+use headwater_wal::{DataDir, LogIdentity, LogState, Received, Record, Wal};
 
 /// What recovery would load from the data directory of an RW whose writes have all committed.
 pub struct FinalState {
@@ -25,8 +23,7 @@ pub struct FinalState {
 impl FinalState {
     /// The flusher has stopped. `applied` was the last record when every write had committed. `None` if the log must be
     /// recovered: the state describes it only if nothing but a durable close record follows.
-    pub(crate) fn after(applied: LastRecord, committer: &Committer) -> Option<FinalState> {
-        let Committer { wal, log, .. } = committer;
+    pub(crate) fn after(applied: LastRecord, wal: &Wal, log: &Arc<ShardLog>) -> Option<FinalState> {
         let close = if applied.lsn < wal.flushed() { Some(wal.record_info(applied.lsn).ok()?) } else { None };
         let close = close.map(|info| Received {
             record: Record::Close,

@@ -6,6 +6,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `service` | Routes client requests, serves reads and executes control commands. |
+//! | `authority` | Decides whether this RW may read, append, acknowledge or renew a lease. |
 //! | `write` | Orders, commits and acknowledges writes. |
 //! | `replication` | Attaches ROs and embedded replicas, ships the log to them and tracks their positions. |
 //! | `membership` | Maintains the member list that quorums depend on, and fences stale RWs. |
@@ -58,6 +59,7 @@
 //! | `log-writer`, `traces` | Write to stderr; export traces. | Their queues |
 
 mod ablations;
+mod authority;
 mod config;
 mod write;
 mod replication;
@@ -98,11 +100,13 @@ use tokio::task::JoinHandle;
 use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
+use crate::authority::Authority;
 pub use crate::config::Config;
 use crate::config::WhenShort;
 pub use crate::final_state::FinalState;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
+use crate::lease::quorum::QuorumLease;
 use crate::membership::members::Members;
 use crate::membership::{floor, reconciler};
 use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, SecondConnection, StandbyLinks};
@@ -116,6 +120,7 @@ use crate::storage::RwLog;
 use crate::write::commit::{CommitSettings, Committer};
 use crate::write::condition::position_word;
 use crate::write::initial_format;
+use crate::write::response::Responder;
 use crate::write::writer::Writer;
 
 /// How long a shutdown waits for the rest of the log to be archived.
@@ -180,21 +185,27 @@ pub fn serve_epoch(
     let timekeeper = Timekeeper::open(&initial);
     let key = lease.as_ref().and_then(|lease| lease.key.clone());
     let is_bootstrap = initial.end.lsn == Lsn::ZERO;
-    let WritePath { wal, committer, regions } = open_write_path(host, config, initial, options)?;
+    let path = open_write_path(host, config, initial, options)?;
+    let WritePath { wal, writer, replicas, committer, .. } = &path;
     let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
     // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
-    if !record_floor_or_pin_mode(host, &dir, &wal, floor_key.as_deref())? {
+    if !record_floor_or_pin_mode(host, &dir, wal, floor_key.as_deref())? {
         return Ok(EpochEnd::SteppedDown { next_commit: None, state: None });
     }
-    let members = open_members(host, config, &wal, &committer)?;
+    let members = open_members(host, config, wal, replicas)?;
     let storage = Storage::of(&log);
     storage.set_budget(host, &dir);
-    let flusher = start_flusher(&wal, &committer)?;
-    host.control().block_on(initial_format::write(&committer, is_bootstrap)).map_err(RwError::Format)?;
-    let archiver = archive.clone().map(|archive| new_archiver(host, archive, &committer, &storage));
+    let flusher = start_flusher(&path)?;
+    host.control().block_on(initial_format::write(committer, is_bootstrap)).map_err(RwError::Format)?;
+    let archiver = archive.clone().map(|archive| new_archiver(host, archive, &path, &storage));
     let keep_bytes = host.common.log_keep_bytes.as_u64();
-    let role =
-        RwLog { wal: wal.clone(), committer: committer.clone(), archiver: archiver.clone(), keep_bytes };
+    let role = RwLog {
+        wal: wal.clone(),
+        committer: committer.clone(),
+        replicas: replicas.clone(),
+        archiver: archiver.clone(),
+        keep_bytes,
+    };
     let mut storage_threads = storage.start(host, Some(&dir), archive, Arc::new(role))?;
     let archiving = archiver.clone().map(|archiver| start_archiver(host, archiver));
 
@@ -202,12 +213,14 @@ pub fn serve_epoch(
     let stop = host.role_stop();
     let socket = dir.path().join("rw.sock");
     let shm_listener = bind_shm_socket(&socket);
-    let welcome = welcome(host, config, &wal, shm_listener.as_ref().map(|_| &*socket))?;
-    let (fence, lost) = lease.map(|lease| Fence::new(lease, &committer, &members, &welcome)).unzip();
-    let parts = AttacherParts { fence, welcome, members, regions };
-    let (ship_threads, attacher) = start_replication(host, config, &committer, &storage, &stop, parts)?;
+    let welcome = welcome(host, config, wal, shm_listener.as_ref().map(|_| &*socket))?;
+    let (fence, lost) =
+        lease.map(|lease| Fence::new(lease, replicas, wal.recovered(), &members, &welcome)).unzip();
+    let authority = new_authority(config, &path, fence, &stop);
+    let parts = AttacherParts { authority: authority.clone(), welcome, members };
+    let (ship_threads, attacher) = start_replication(host, config, &path, &storage, &stop, parts)?;
     let shm_thread = shm_listener.map(|listener| start_shm_listener(listener, attacher.clone()));
-    let service = new_service(host, config, &attacher, archiver.clone(), storage, timekeeper);
+    let service = new_service(host, config, writer, &attacher, archiver.clone(), storage, timekeeper);
     let read_lease_timer = host.control().spawn(committer.clone().expire_read_leases());
     let retention = host.runtime.spawn(retention::run(service.clone(), config.retention_every));
     let tasks = BackgroundTasks::spawn(host, &service, lost, floor_key.clone());
@@ -220,23 +233,25 @@ pub fn serve_epoch(
     retention.abort();
     storage_threads.stop_checkpoints();
     tasks.abort();
-    let Closed { drained, acknowledged, last } = drain_and_close_wal(host, &wal, &committer);
+    // A SQL session may still be preparing a write.
+    authority.refuse_writes();
+    let Closed { drained, acknowledged, last } = drain_and_close_wal(host, &path);
     // The timer must outlive the drain, which may wait for a read lease to expire.
     read_lease_timer.abort();
     flusher.stop();
-    detach_replicas(&committer.replicas, &attacher.closing, drained);
+    detach_replicas(replicas, &attacher.closing, drained);
     drop(ship_threads);
     if let Some(key) = floor_key {
-        host.control().block_on(floor::record_end(&*key, &wal, acknowledged, next_commit.is_none()));
+        host.control().block_on(floor::record_end(&*key, wal, acknowledged, next_commit.is_none()));
     }
     close_listeners(&attacher, shm_thread, &socket);
     // Stop these after the ROs have detached, so that a slow read of a history file cannot delay a handover.
     storage_threads.stop();
-    stop_archiver(host, &wal, archiver, archiving, key.as_ref());
+    stop_archiver(host, wal, archiver, archiving, key.as_ref());
     if host.stop.is_stopped() {
         return Ok(EpochEnd::Stopped);
     }
-    let state = drained.then(|| FinalState::after(last, &committer)).flatten();
+    let state = drained.then(|| FinalState::after(last, wal, &log)).flatten();
     Ok(EpochEnd::SteppedDown { next_commit, state })
 }
 
@@ -247,6 +262,9 @@ fn entry_bytes_max(config: &Config) -> usize {
 /// What orders, stores and commits the writes of an epoch.
 struct WritePath {
     wal: Arc<Wal>,
+    log: Arc<ShardLog>,
+    writer: Arc<Writer>,
+    replicas: Arc<Replicas>,
     committer: Arc<Committer>,
     regions: Regions,
 }
@@ -270,9 +288,19 @@ fn open_write_path(
     let table_region = Region::create("headwater-timestamps", config.layout().words())?;
     let writer = Writer::new(log.clone(), appender, config.in_flight_max, entry_bytes_max(config));
     let writer = Arc::new(writer.with_memory(host.memory().clone()));
+    let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
+    let embedded = Embedded::new(config.embedded_max.into(), config.embedded_read_leases == Switch::On);
+    let replicas = Arc::new(Replicas::new(embedded));
+    let settings = CommitSettings {
+        default: config.commit,
+        refuse_when_short: config.commit_when_short == WhenShort::Refuse,
+        read_lease_us: config.read_lease_duration.as_micros() as u64,
+    };
     let committer =
-        Arc::new(new_committer(config, &wal, &log, &writer, &table_region).continuing(previous_end));
-    Ok(WritePath { wal, committer, regions: Regions { table: table_region, log: log_region } })
+        Committer::new(writer.clone(), table, log.clone(), replicas.clone(), wal.clone(), settings);
+    let committer = Arc::new(committer.continuing(previous_end));
+    let regions = Regions { table: table_region, log: log_region };
+    Ok(WritePath { wal, log, writer, replicas, committer, regions })
 }
 
 /// Opens the WAL in a new epoch, with its ring buffer in shared memory.
@@ -295,24 +323,23 @@ fn open_wal(
     Ok((wal, appender, log_region))
 }
 
-/// Initializes the timestamp table and the commit state, with no ROs attached.
-fn new_committer(
+/// `leader_lease` is `None` without etcd.
+fn new_authority(
     config: &Config,
-    wal: &Arc<Wal>,
-    log: &Arc<ShardLog>,
-    writer: &Arc<Writer>,
-    table_region: &Arc<Region>,
-) -> Committer {
-    let table = Table::new(table_region.clone(), config.layout(), wal.epoch(), wal.recovered());
-    let embedded = Embedded::new(config.embedded_max.into(), config.embedded_read_leases == Switch::On);
-    let replicas = Arc::new(Replicas::new(embedded));
-    let settings = CommitSettings {
-        default: config.commit,
-        refuse_when_short: config.commit_when_short == WhenShort::Refuse,
-        permits_elections: config.election_method.is_some(),
-        read_lease_us: config.read_lease_duration.as_micros() as u64,
-    };
-    Committer::new(writer.clone(), table, log.clone(), replicas, wal.clone(), settings)
+    path: &WritePath,
+    leader_lease: Option<Arc<Fence>>,
+    stop: &Stop,
+) -> Arc<Authority> {
+    let lease = path.wal.history().current().map_or(Duration::ZERO, |epoch| epoch.lease());
+    let quorum_lease = QuorumLease::new(config.commit, path.replicas.clone(), lease, path.wal.recovered());
+    Arc::new(Authority::new(
+        path.committer.clone(),
+        path.writer.clone(),
+        quorum_lease,
+        leader_lease,
+        config.election_method.is_some(),
+        stop.clone(),
+    ))
 }
 
 /// Records the election floor in etcd if this epoch weakens the stored commit mode to `local` (F22).
@@ -338,7 +365,7 @@ fn open_members(
     host: &Host,
     config: &Config,
     wal: &Wal,
-    committer: &Committer,
+    replicas: &Arc<Replicas>,
 ) -> Result<Arc<Members>, RwError> {
     let dir = wal.dir();
     let name = host.common.name.clone();
@@ -347,7 +374,7 @@ fn open_members(
     let needed = config.commit.replicas();
     let before = dir.commit()?;
     let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
-    let replicas = committer.replicas.clone();
+    let replicas = replicas.clone();
     let mut members = Members::open(dir.clone(), own, wal.history(), replicas, needed.into(), is_same_mode)?;
     members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
     let permit = grant_permit(config.election_method, wal.epoch(), config.commit);
@@ -364,21 +391,22 @@ fn open_members(
 }
 
 /// Starts group commit. Each batch is shipped while it is flushed (W2). A disk failure ends the process (W5).
-fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, RwError> {
-    let committer = committer.clone();
-    let replicas = committer.replicas.clone();
+fn start_flusher(path: &WritePath) -> Result<Flusher, RwError> {
+    let committer = path.committer.clone();
+    let schedule = path.replicas.schedule.clone();
+    let late_schedule = schedule.clone();
     // The thread that holds the flush lock runs both callbacks in turn, so this lock is uncontended.
     let began = Arc::new(Mutex::new((Instant::now(), Span::none())));
     let begins = began.clone();
     let on_batch = move || {
-        replicas.schedule.appended();
+        schedule.appended();
         *begins.lock() = (Instant::now(), debug_span!("flush"));
     };
     let on_flushed = move |_| {
         let (began, _) = std::mem::replace(&mut *began.lock(), (Instant::now(), Span::none()));
-        committer.stages.flush.record_since(began);
+        committer.stages().flush.record_since(began);
         if ablations::ships_after_flush() {
-            committer.replicas.schedule.appended();
+            late_schedule.appended();
         }
         committer.advance();
     };
@@ -386,13 +414,14 @@ fn start_flusher(wal: &Arc<Wal>, committer: &Arc<Committer>) -> Result<Flusher, 
         error!(%error, "WAL write or fsync failed; exiting");
         std::process::exit(EXIT_DISK_FAILED);
     };
-    spawn_flusher(wal.clone(), on_batch, on_flushed, on_failed).map_err(io_error("cannot start the flusher"))
+    spawn_flusher(path.wal.clone(), on_batch, on_flushed, on_failed)
+        .map_err(io_error("cannot start the flusher"))
 }
 
-fn new_archiver(host: &Host, archive: Archive, committer: &Committer, storage: &Storage) -> Arc<Archiver> {
-    let archiver = Archiver::new(archive, committer.wal.clone(), host.common.archive_every);
+fn new_archiver(host: &Host, archive: Archive, path: &WritePath, storage: &Storage) -> Arc<Archiver> {
+    let archiver = Archiver::new(archive, path.wal.clone(), host.common.archive_every);
     let layers = storage.layers().cloned().unwrap_or_default();
-    Arc::new(archiver.with_state(committer.log.clone()).with_layers(layers))
+    Arc::new(archiver.with_state(path.log.clone()).with_layers(layers))
 }
 
 /// The archiver does not run on the control thread, because its work grows with the clients' writes.
@@ -447,30 +476,32 @@ fn welcome(host: &Host, config: &Config, wal: &Wal, shm_socket: Option<&Path>) -
 
 /// What the earlier steps of the start-up contribute to the [`Attacher`].
 struct AttacherParts {
-    fence: Option<Arc<Fence>>,
+    authority: Arc<Authority>,
     welcome: Welcome,
     members: Arc<Members>,
-    regions: Regions,
 }
 
 /// Starts the RDMA listener and the threads that ship the log. The [`Attacher`] connects replicas to them.
 fn start_replication(
     host: &Host,
     config: &Config,
-    committer: &Arc<Committer>,
+    path: &WritePath,
     storage: &Storage,
     stop: &Stop,
     parts: AttacherParts,
 ) -> Result<(ShipThreads, Arc<Attacher>), RwError> {
     let pending_links = PendingLinks::default();
     let verbs = start_rdma_listener(host, &pending_links)?;
-    let ship_threads = start_ship_threads(host, committer)?;
+    let ship_threads = start_ship_threads(host, &path.replicas)?;
     let attacher = Arc::new(Attacher {
         welcome: parts.welcome,
-        wal: committer.wal.clone(),
-        log_region: parts.regions.log,
-        table: parts.regions.table,
-        committer: committer.clone(),
+        wal: path.wal.clone(),
+        log_region: path.regions.log.clone(),
+        table: path.regions.table.clone(),
+        committer: path.committer.clone(),
+        authority: parts.authority,
+        log: path.log.clone(),
+        replicas: path.replicas.clone(),
         stop: stop.clone(),
         closing: Stop::default(),
         pending_links,
@@ -487,7 +518,6 @@ fn start_replication(
         layers: storage.sender(stop),
         memory: host.memory().clone(),
         permits: host.places.clone(),
-        fence: parts.fence,
     });
     Ok((ship_threads, attacher))
 }
@@ -506,10 +536,10 @@ fn start_rdma_listener(host: &Host, pending_links: &PendingLinks) -> Result<Rdma
         .map_err(io_error("cannot start the RDMA listener"))
 }
 
-fn start_ship_threads(host: &Host, committer: &Committer) -> Result<ShipThreads, RwError> {
+fn start_ship_threads(host: &Host, replicas: &Arc<Replicas>) -> Result<ShipThreads, RwError> {
     let session_threads = host.runtime.metrics().num_workers();
     let busy_poll = host.common.busy_poll.unwrap_or_default();
-    ShipThreads::start(committer.replicas.clone(), session_threads, busy_poll)
+    ShipThreads::start(replicas.clone(), session_threads, busy_poll)
         .map_err(io_error("cannot start the threads that ship the log"))
 }
 
@@ -521,13 +551,19 @@ fn start_shm_listener(listener: UnixListener, attacher: Arc<Attacher>) -> thread
 fn new_service(
     host: &Host,
     config: &Config,
+    writer: &Arc<Writer>,
     attacher: &Arc<Attacher>,
     archiver: Option<Arc<Archiver>>,
     storage: Storage,
     timekeeper: Timekeeper,
 ) -> Arc<Rw> {
     Arc::new(Rw {
-        log: attacher.committer.log.clone().into(),
+        log: attacher.log.clone().into(),
+        shards: attacher.log.clone(),
+        authority: attacher.authority.clone(),
+        responder: Responder::new(attacher.committer.clone(), attacher.authority.clone()),
+        writer: writer.clone(),
+        replicas: attacher.replicas.clone(),
         committer: attacher.committer.clone(),
         wal: attacher.wal.clone(),
         attacher: attacher.clone(),
@@ -538,7 +574,7 @@ fn new_service(
         health: HealthProbe::of(host),
         timer: host.timer,
         stop: attacher.stop.clone(),
-        fence: attacher.fence.clone(),
+        advance_error: Mutex::default(),
         archive: archiver,
         storage,
         retention: retention::progress::Progress::new(config.retention_every.is_none()),
@@ -567,21 +603,18 @@ impl BackgroundTasks {
         floor_key: Option<Arc<dyn LeaderKey>>,
     ) -> BackgroundTasks {
         let lease_watcher = lease_lost.map(|lost| {
-            let committer = rw.committer.clone();
-            let stop = rw.stop.clone();
+            let authority = rw.authority.clone();
             host.control().spawn(async move {
                 lost.await;
                 warn!("etcd leader lease lost; stepping down");
-                committer.writer.refuse();
-                committer.abort_waits();
-                stop.stop();
+                authority.step_down();
             })
         });
         let committer = rw.committer.clone();
         let stop = rw.stop.clone();
         let drain_timeout = host.control().spawn(async move { committer.abort_waits_after(&stop).await });
         let reconciler = host.control().spawn(reconciler::run(rw.clone(), rw.stop.clone()));
-        let floor = floor_key.map(|key| host.control().spawn(floor::maintain(key, rw.committer.clone())));
+        let floor = floor_key.map(|key| host.control().spawn(floor::maintain(key, rw.clone())));
         BackgroundTasks { reconciler, drain_timeout, lease_watcher, floor }
     }
 
@@ -603,16 +636,15 @@ struct Closed {
 }
 
 /// Waits for pending writes and appends the close record if all of them commit.
-fn drain_and_close_wal(host: &Host, wal: &Wal, committer: &Committer) -> Closed {
-    // A SQL session may still be preparing a write.
-    committer.writer.refuse();
+fn drain_and_close_wal(host: &Host, path: &WritePath) -> Closed {
+    let WritePath { wal, writer, committer, .. } = path;
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
     let drained = host.control().block_on(committer.drain());
     let acknowledged = committer.visible().get();
     let last = committer.last();
     if drained {
-        match committer.writer.close() {
+        match writer.close() {
             Ok(end) => info!(%end, "close record written"),
             Err(error) => warn!(%error, "cannot write the close record"),
         }

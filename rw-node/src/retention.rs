@@ -35,7 +35,7 @@ pub(crate) async fn run(rw: Arc<Rw>, every: Option<Duration>) {
 async fn enforce(rw: &Arc<Rw>, every: Option<Duration>) {
     let (committer, progress) = (&rw.committer, &rw.retention);
     // The writer signals policy changes, because watching the policies' shard would add a lookup to every write.
-    let mut changes = committer.writer.policies_changed.subscribe();
+    let mut changes = rw.writer.policies_changed.subscribe();
     let mut reviewed = None;
     let mut has_compared = false;
     loop {

@@ -7,7 +7,6 @@ mod reads;
 mod writes;
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use headwater_archive::Archiver;
 use headwater_failover::quorum::Quorum;
@@ -29,17 +28,27 @@ use headwater_wal::{Wal, flushing_is_off};
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
+use crate::authority::Authority;
 use crate::erasure::ProducerSearch;
-use crate::lease::leader::{Fence, guarded};
 use crate::replication::attach::{Attacher, Stream};
+use crate::replication::replicas::Replicas;
 use crate::retention::progress::Progress;
 use crate::retention::timekeeper::Timekeeper;
 use crate::write::commit::Committer;
+use crate::write::response::Responder;
+use crate::write::writer::Writer;
 
 /// The RW's request handler.
 pub(crate) struct Rw {
     pub(crate) committer: Arc<Committer>,
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) responder: Arc<Responder>,
+    pub(crate) writer: Arc<Writer>,
+    pub(crate) replicas: Arc<Replicas>,
+    /// The state, for queries (C3).
     pub(crate) log: AsyncLog,
+    /// The same state, for streams and the status.
+    pub(crate) shards: Arc<ShardLog>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) storage: Storage,
     pub(crate) attacher: Arc<Attacher>,
@@ -54,8 +63,8 @@ pub(crate) struct Rw {
     pub(crate) timer: Timer,
     /// Ends the role.
     pub(crate) stop: Stop,
-    /// `None` without etcd.
-    pub(crate) fence: Option<Arc<Fence>>,
+    /// Why the last record that the checkpointer requested did not commit.
+    pub(crate) advance_error: Mutex<Option<String>>,
     pub(crate) archive: Option<Arc<Archiver>>,
     pub(crate) retention: Progress,
     pub(crate) timekeeper: Timekeeper,
@@ -68,7 +77,7 @@ pub(crate) struct Rw {
 
 impl Service for Rw {
     fn handle(self: &Arc<Self>, operation: Operation, origin: Origin<'_>) -> Handled {
-        let (log, Origin { deadline, account, .. }) = (&self.committer.log, origin);
+        let (log, Origin { deadline, account, .. }) = (&self.shards, origin);
         match operation {
             Operation::Read(read, consistency) => read.serve(self, consistency, origin),
             Operation::Write(Write::Identified(write), mode) => self.write_identified(*write, mode, origin),
@@ -77,8 +86,10 @@ impl Service for Rw {
                 lsn: self.wal.appended(),
                 effects: Vec::new(),
             })),
-            Operation::Watch { .. } | Operation::WatchPrefix { .. } if !self.committer.is_confirmed() => {
-                self.unconfirmed().into()
+            Operation::Watch { .. } | Operation::WatchPrefix { .. }
+                if let Err(error) = self.authority.may_read(Consistency::Eventual) =>
+            {
+                self.refuse_read(error).into()
             }
             Operation::Watch { shard, from, with_meta } => {
                 Handled::Stream(stream_entries(log.clone(), shard, from, with_meta, account))
@@ -109,17 +120,8 @@ impl Service for Rw {
     /// The leases are checked first, as for a barrier: the state then has every write that any RW had acknowledged when
     /// the reads arrived (E3).
     fn serve_heads(&self, heads: &HeadRun<'_>) {
-        let quorum_lease = &self.committer.quorum_lease;
-        let is_current = match heads.consistency {
-            _ if !self.committer.is_confirmed() => false,
-            Consistency::Eventual => true,
-            Consistency::AtLeast(lsn) => self.committer.visible().get() >= lsn,
-            Consistency::Strong | Consistency::Bounded(_) => {
-                !self.stop.is_stopped()
-                    && quorum_lease.refusal(Duration::ZERO).is_none()
-                    && self.fence.as_ref().is_none_or(|fence| fence.holds())
-            }
-        };
+        let is_current =
+            self.authority.may_read(heads.consistency).is_ok() && self.awaited(heads.consistency).is_none();
         if is_current && let Some(view) = self.log.try_view(heads) {
             self.counters.count_reads(Served::Rw, view.execute(self.committer.visible().get(), Served::Rw).0);
         }
@@ -148,7 +150,7 @@ impl Service for Rw {
     }
 
     fn shard_log(&self) -> Option<&Arc<ShardLog>> {
-        Some(&self.committer.log)
+        Some(&self.shards)
     }
 
     fn counters(&self) -> &Arc<Counters> {
@@ -166,7 +168,7 @@ impl FeedSource for Rw {
     }
 
     fn wal(&self) -> Option<Arc<dyn WalSource>> {
-        self.committer.recent.source()
+        self.committer.recent().source()
     }
 
     fn update(&self, lineage: &mut Lineage) {
@@ -175,17 +177,11 @@ impl FeedSource for Rw {
 }
 
 impl Rw {
-    /// With etcd, withholds the response if another node could be the RW.
-    fn guarded(&self, handled: Handled) -> Handled {
-        let Some(fence) = &self.fence else { return handled };
-        guarded(fence, handled)
-    }
-
     fn tolerance(&self) -> Tolerance {
-        let (Committer { replicas, settings, .. }, own) = (&*self.committer, &self.attacher.welcome);
-        let quorum = Quorum::new(self.attacher.members.list(), Some(settings.default));
+        let own = &self.attacher.welcome;
+        let quorum = Quorum::new(self.attacher.members.list(), Some(self.committer.default_mode()));
         quorum.tolerance(|member| {
-            member.node == own.node || replicas.responds(member.node, own.lease() * SILENT_LEASES)
+            member.node == own.node || self.replicas.responds(member.node, own.lease() * SILENT_LEASES)
         })
     }
 
@@ -195,26 +191,26 @@ impl Rw {
         let holders = report.read_lease_grants.as_ref().map_or(&[][..], |grants| &grants.holders);
         let history = self.wal.history();
         let visible = self.committer.visible().get();
-        report.embedded = Some(self.committer.replicas.embedded.status(history, visible, holders));
+        report.embedded = Some(self.replicas.embedded.status(history, visible, holders));
         report.set_offsets(history);
         report.tolerance = Some(self.tolerance());
         let annotations = self.attacher.members.member_list().annotations;
         report.write_losses.clone_from(&annotations.losses);
         report.failover.annotations = annotations;
-        report.expired_deletion = self.committer.log.expired("").deletion.get().map(|meta| meta.lsn);
-        report.log_format = self.committer.log.format();
+        report.expired_deletion = self.shards.expired("").deletion.get().map(|meta| meta.lsn);
+        report.log_format = self.shards.format();
         report.erasure = self.storage.erasure(Some(self.wal.dir()));
         if let Some(erasure) = &mut report.erasure {
             erasure.archive_pending =
                 self.archive.as_ref().is_some_and(|archiver| !archiver.is_prunable(erasure.lsn));
-            erasure.error = self.committer.advance_error.lock().clone().filter(|_| erasure.log_pending);
-            self.producers.report(&self.committer.log, erasure);
+            erasure.error = self.advance_error.lock().clone().filter(|_| erasure.log_pending);
+            self.producers.report(&self.shards, erasure);
         }
         report.history = self.storage.status();
         report.retention = Some(self.retention.status());
-        report.memory = self.committer.writer.memory_status();
+        report.memory = self.writer.memory_status();
         let mut health = self.health.observe(&self.counters);
-        health.quorum_lease_expired = self.committer.quorum_lease.is_expired();
+        health.quorum_lease_expired = self.authority.is_quorum_lease_expired();
         health.clock_jump = self.wal.clock_jump();
         self.wal.dir().health().report(&mut health);
         // A host may run a member of etcd as well. An RW that has lost both etcd and a member steps down.
@@ -255,18 +251,18 @@ impl Rw {
                 received: None,
                 applied: None,
             },
-            shards: committer.log.shard_count(),
-            entries: committer.log.entries(),
-            data_bytes: committer.log.data_bytes(),
-            timings: committer.stages.timings(),
+            shards: self.shards.shard_count(),
+            entries: self.shards.entries(),
+            data_bytes: self.shards.data_bytes(),
+            timings: committer.stages().timings(),
             ring_bytes: self.wal.ring().bytes(),
             disk_full: self.wal.disk_full(),
             fsync_off: flushing_is_off(),
             pledged,
             keeps_log: true,
             members: self.attacher.members.list(),
-            commit: Some(committer.settings.default),
-            replicas: committer
+            commit: Some(committer.default_mode()),
+            replicas: self
                 .replicas
                 .status(self.wal.history(), visible, |node| self.attacher.members.uncounted(node)),
             read_lease_grants: Some(committer.read_leases().status()),

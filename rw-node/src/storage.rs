@@ -11,6 +11,7 @@ use headwater_wal::layers::Progress;
 use headwater_wal::{FileError, RecentLog, Wal};
 use tracing::warn;
 
+use crate::replication::replicas::Replicas;
 use crate::service::Rw;
 use crate::write::commit::Committer;
 use crate::write::condition::CommitCondition;
@@ -26,7 +27,7 @@ pub(crate) async fn advance_log(rw: &Arc<Rw>) {
         rw.wal.dir().needs_record().await;
         // After a failure, the checkpointer asks again.
         let error = advance(rw).await.err().map(|error| error.to_string());
-        let previous = std::mem::replace(&mut *rw.committer.advance_error.lock(), error.clone());
+        let previous = std::mem::replace(&mut *rw.advance_error.lock(), error.clone());
         if let (None, Some(error)) = (previous, error) {
             warn!(%error, "cannot advance the log to delete its start; retrying");
         }
@@ -57,6 +58,7 @@ async fn commit(
 pub(crate) struct RwLog {
     pub(crate) wal: Arc<Wal>,
     pub(crate) committer: Arc<Committer>,
+    pub(crate) replicas: Arc<Replicas>,
     pub(crate) archiver: Option<Arc<Archiver>>,
     /// The most log that is kept for replicas and the archiver.
     pub(crate) keep_bytes: u64,
@@ -75,7 +77,7 @@ impl Role for RwLog {
     }
 
     fn recent(&self) -> &RecentLog {
-        &self.committer.recent
+        self.committer.recent()
     }
 
     fn progress(&self) -> Option<Progress> {
@@ -100,14 +102,7 @@ impl Role for RwLog {
         let archived = self.archiver.as_ref().map(|archiver| archiver.archived());
         // X3: a replica that lags behind an erasure is rebuilt.
         let erased = self.wal.dir().erasure_boundary().unwrap_or_default();
-        let needed = self
-            .committer
-            .replicas
-            .needed_from()
-            .map(|lsn| lsn.max(erased))
-            .into_iter()
-            .chain(archived)
-            .min();
+        let needed = self.replicas.needed_from().map(|lsn| lsn.max(erased)).into_iter().chain(archived).min();
         self.wal.delete_segments(before.min(needed.map_or(before, |needed| needed.max(bound))))
     }
 }

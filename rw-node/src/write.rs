@@ -6,6 +6,6 @@
 pub(crate) mod condition;
 pub(crate) mod initial_format;
 pub(crate) mod writer;
-mod stages;
+pub(crate) mod stages;
 pub(crate) mod commit;
-mod response;
+pub(crate) mod response;

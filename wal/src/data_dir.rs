@@ -78,7 +78,8 @@ pub struct DataDir {
     /// Changes only under `changing_node`.
     node: Mutex<Uuid>,
     locked: Instant,
-    /// Held while the file `node` is written, so that readers of `node` do not wait for the disk. Lock it first.
+    /// Held while the file `node` is written, so that readers of `node` do not wait for the disk, and while a promise is
+    /// raised. Lock it first.
     changing_node: Mutex<()>,
     files: SmallFiles,
     assumed_commit: Mutex<Option<CommitMode>>,
@@ -188,6 +189,15 @@ impl DataDir {
     /// Persists a promise.
     pub fn set_pledge(&self, pledge: Pledge) -> Result<(), FileError> {
         self.write_json(PLEDGE, &pledge)
+    }
+
+    /// Persists a promise, unless a later one is stored. Concurrent calls thus leave the latest, in any order.
+    pub fn raise_pledge(&self, pledge: Pledge) -> Result<(), FileError> {
+        let _changing = self.changing_node.lock();
+        if self.pledge().is_ok_and(|stored| stored.epoch > pledge.epoch) {
+            return Ok(());
+        }
+        self.set_pledge(pledge)
     }
 
     /// The member list, as last received, or as this node persisted it while it was the RW.
@@ -457,6 +467,17 @@ mod tests {
             assert!(opened.node() != node && !opened.has_log().unwrap());
             assert_eq!(read_node_id(&quarantine).unwrap(), Some(node));
             assert!(files.iter().all(|file| quarantine.join(file).exists()), "{moved}");
+        }
+    }
+
+    /// An RW that steps down for an attempt can learn meanwhile that it is superseded.
+    #[test]
+    fn a_late_write_does_not_lower_a_raised_promise() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(temp.path()).unwrap();
+        for (epoch, stored) in [(5, 5), (9, 9), (7, 9)] {
+            dir.raise_pledge(Pledge { epoch: Epoch::new(epoch), ..Pledge::default() }).unwrap();
+            assert_eq!(dir.pledge().unwrap().epoch, Epoch::new(stored));
         }
     }
 

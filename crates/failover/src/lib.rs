@@ -6,6 +6,7 @@
 //! | Module | Decides | Rules |
 //! | --- | --- | --- |
 //! | [`startup`] | Bootstrap or join; whether the last primary (RW) may resume. | F1 to F3 |
+//! | [`authority`] | Whether an RW may read, append, acknowledge or renew a lease. | E3, F25 |
 //! | [`quorum`] | Whose promises a promotion needs, and how many more members can fail. | F3, F4 |
 //! | [`promise`] | Whether a read replica (RO) promises, follows or accepts a promotion. | F5 |
 //! | [`follower`] | What an RO keeps at an attach, when it adopts a history, and what it reports in a promise. | E2, F12 |
@@ -23,6 +24,7 @@
 
 mod absence;
 mod addresses;
+pub mod authority;
 pub mod commit_mode;
 mod drill;
 pub mod election;

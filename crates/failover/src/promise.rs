@@ -88,6 +88,12 @@ impl Promises {
         let fulfilled = self.stack.iter().rposition(|before| before.epoch <= followed).unwrap_or(0);
         self.stack.drain(..fulfilled);
         self.stack.push(attempt);
+        // A lower promise would let this node follow an RW that an earlier one has fenced.
+        assert!(
+            self.stack.is_sorted_by(|earlier, later| earlier.epoch < later.epoch),
+            "promises only rise: {:?}",
+            self.stack
+        );
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The etcd leader lease: withholds responses that only the RW may give once another node could be the RW (E3).
+//! The etcd leader lease: proves that no other node can be the RW (E3).
 //!
 //! During an etcd outage the confirmation of every member replaces the lease: see [`headwater_failover::leader_lease`].
 
@@ -10,17 +10,16 @@ use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use headwater_failover::leader_lease::{confirmed_at, is_confirmed, step_down_in};
-use headwater_node::{Acknowledger, Handled, Reply, Uncommitted, lease_clock_us};
-use headwater_protocol::commit::{Effect, Outcome};
+use headwater_node::lease_clock_us;
 use headwater_protocol::replication::{Member, Welcome};
 use headwater_protocol::status::ElectionFloor;
-use headwater_protocol::{Epoch, Error, Lsn};
+use headwater_protocol::{CommitMode, Epoch, Lsn};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::membership::members::Members;
-use crate::write::commit::Committer;
+use crate::replication::replicas::Replicas;
 use crate::write::condition::position_word;
 
 /// One etcd leader lease, as the RW checks it.
@@ -69,8 +68,13 @@ impl LeaderLease {
 pub(crate) struct Fence {
     holds: ArcSwap<LeaseCheck>,
     key: Option<Arc<dyn LeaderKey>>,
-    committer: Arc<Committer>,
+    replicas: Arc<Replicas>,
     members: Arc<Members>,
+    epoch: Epoch,
+    /// The default commit mode.
+    mode: CommitMode,
+    /// The end of the recovered log, which a member needs to confirm this RW.
+    recovered: Lsn,
     node: Uuid,
     address: String,
     lease: Duration,
@@ -83,15 +87,19 @@ impl Fence {
     /// Also returns a future that completes when the RW must step down.
     pub(crate) fn new(
         LeaderLease { held, key }: LeaderLease,
-        committer: &Arc<Committer>,
+        replicas: &Arc<Replicas>,
+        recovered: Lsn,
         members: &Arc<Members>,
         own: &Welcome,
     ) -> (Arc<Fence>, BoxFuture<'static, ()>) {
         let fence = Arc::new(Fence {
             holds: ArcSwap::from_pointee(held.holds),
             key,
-            committer: committer.clone(),
+            replicas: replicas.clone(),
             members: members.clone(),
+            epoch: own.history.epoch(),
+            mode: own.commit,
+            recovered,
             node: own.node,
             address: own.address.clone(),
             lease: own.lease(),
@@ -121,22 +129,14 @@ impl Fence {
             || is_confirmed(self.confirmed_at(), now, self.lease)
     }
 
-    fn check(&self, reply: Reply) -> Reply {
-        if self.holds() { reply } else { withheld(reply) }
-    }
-
-    fn check_later(self: Arc<Self>, reply: BoxFuture<'static, Reply>) -> BoxFuture<'static, Reply> {
-        reply.map(move |reply| self.check(reply)).boxed()
-    }
-
     fn confirmed_at(&self) -> Option<Duration> {
         self.key.as_ref()?;
-        let Committer { settings, replicas, wal, .. } = &*self.committer;
-        let word = position_word(settings.default)?;
-        let confirmation = |member: &Member| instant(replicas.echo_us(member.node, word, wal.recovered()));
+        let word = position_word(self.mode)?;
+        let confirmation =
+            |member: &Member| instant(self.replicas.echo_us(member.node, word, self.recovered));
         let confirmations =
             Vec::from_iter(self.members.list().others(self.node, &self.address).map(confirmation));
-        let at = confirmed_at(settings.default.replicas().into(), &confirmations);
+        let at = confirmed_at(self.mode.replicas().into(), &confirmations);
         let at_us = at.map_or(0, |at| at.min(now()).as_micros() as u64);
         instant(self.confirmed_us.fetch_max(at_us, Ordering::AcqRel).max(at_us))
     }
@@ -157,7 +157,7 @@ impl Fence {
             };
             let reacquired = async {
                 warn!("etcd leader lease lost; serving while every member confirms this RW");
-                let held = key.reacquire(self.committer.wal.epoch()).await?;
+                let held = key.reacquire(self.epoch).await?;
                 // The key alone is not enough: an etcd that lost its data cannot tell whether there was another RW.
                 while !self.is_confirmed() {
                     sleep(self.lease / 4).await;
@@ -183,57 +183,6 @@ fn now() -> Duration {
 
 fn instant(clock_us: u64) -> Option<Duration> {
     (clock_us > 0).then(|| Duration::from_micros(clock_us))
-}
-
-/// Passes a response on if no other node can be the RW once it is ready. A thread that stalls after this check still
-/// sends what was true at some moment between the request and the response.
-pub(crate) fn guarded(fence: &Arc<Fence>, handled: Handled) -> Handled {
-    match handled {
-        Handled::Now(response) => Handled::Now(fence.check(response)),
-        Handled::Later(later) => Handled::Later(fence.clone().check_later(later)),
-        // An epoch has one committer, which the fence's own `Acknowledger` consults first.
-        Handled::Committing(write, _) => Handled::Committing(write, fence.clone()),
-        other => other,
-    }
-}
-
-impl Acknowledger for Fence {
-    fn may_acknowledge(&self, lsn: Lsn) -> bool {
-        self.committer.may_acknowledge(lsn) && self.holds()
-    }
-
-    fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
-        let reply = self.committer.clone().acknowledge(write);
-        self.check_later(reply)
-    }
-}
-
-/// The error that replaces a write's `reply`.
-fn withheld(reply: Reply) -> Reply {
-    // The next RW's log may or may not contain the write.
-    let unknown = |lsn| {
-        Error::Unknown(format!(
-            "the write is in the log at LSN {lsn}, but this node lost its etcd leader lease"
-        ))
-    };
-    Reply::Error(match reply {
-        Reply::Committed { lsn, .. } | Reply::Truncated { lsn, .. } => unknown(lsn),
-        Reply::Commit(Outcome::Committed { lsn, effects })
-            if effects.iter().any(|effect| *effect != Effect::Removed(0)) =>
-        {
-            unknown(lsn)
-        }
-        Reply::Recorded { .. } => Error::Unknown(
-            "the write's receipt is in the log, but this node lost its etcd leader lease".into(),
-        ),
-        Reply::Error(
-            error @ (Error::Unknown(_)
-            | Error::IdExpired
-            | Error::ReplicaBehind { .. }
-            | Error::HistoryUnreadable { .. }),
-        ) => error,
-        _ => Error::NotWritable { rw: String::new() },
-    })
 }
 
 #[cfg(test)]

@@ -72,23 +72,24 @@ impl QuorumLease {
         self.as_of_us.fetch_max(as_of, Ordering::AcqRel).max(as_of)
     }
 
-    /// For monitoring only: reads must use [`QuorumLease::refusal`].
+    /// For monitoring only: reads must use [`QuorumLease::holds`].
     pub(crate) fn is_expired(&self) -> bool {
         let now = lease_clock_us();
         Duration::from_micros(now.saturating_sub(self.as_of_us())) >= self.lease
     }
 
-    /// `None` if state that was read before this call is at most `age` stale. Otherwise the reason to reject the read.
-    pub(crate) fn refusal(&self, age: Duration) -> Option<String> {
+    /// Whether state that was read before this call is at most `age` stale.
+    #[inline]
+    pub(crate) fn holds(&self, age: Duration) -> bool {
         let needed = self.default.replicas();
         if needed == 0 {
-            return None;
+            return true;
         }
         let bound = u64::try_from((self.lease + age).as_micros()).unwrap_or(u64::MAX);
         let now = lease_clock_us();
         let is_within = |as_of: u64| as_of > 0 && now < as_of.saturating_add(bound);
         if is_within(self.as_of_us.load(Ordering::Acquire)) {
-            return None;
+            return true;
         }
         let is_lost = !is_within(self.as_of_us());
         // A bounded read can succeed after the lease has expired, so only strong reads log a change.
@@ -102,13 +103,17 @@ impl QuorumLease {
                 info!("quorum lease renewed");
             }
         }
-        is_lost.then(|| {
-            let (ros, lease) = (ros(needed), self.lease);
-            format!(
-                "the quorum lease ({lease:?}) expired: this RW needs confirmation from {ros}, and may have been \
-                 superseded; check `headwater status`"
-            )
-        })
+        !is_lost
+    }
+
+    /// Why the lease does not hold, for errors.
+    pub(crate) fn describe_expiry(&self) -> String {
+        format!(
+            "the quorum lease ({:?}) expired: this RW needs confirmation from {}, and may have been superseded; check \
+             `headwater status`",
+            self.lease,
+            ros(self.default.replicas())
+        )
     }
 }
 

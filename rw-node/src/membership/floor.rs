@@ -10,16 +10,16 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::LeaderKey;
-use crate::write::commit::Committer;
+use crate::service::Rw;
 
 /// Runs until it is aborted.
-pub(crate) async fn maintain(key: Arc<dyn LeaderKey>, committer: Arc<Committer>) {
+pub(crate) async fn maintain(key: Arc<dyn LeaderKey>, rw: Arc<Rw>) {
     let mut recorded = None;
     loop {
-        let due = committer.visible().get();
+        let due = rw.committer.visible().get();
         sleep(INTERVAL).await;
-        if must_raise(recorded, due, &committer.replicas.log_bounds())
-            && key.set_floor(floor_at(&committer.wal, due, false)).await
+        if must_raise(recorded, due, &rw.replicas.log_bounds())
+            && key.set_floor(floor_at(&rw.wal, due, false)).await
         {
             recorded = Some(due);
         }

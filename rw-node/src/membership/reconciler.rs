@@ -104,7 +104,7 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
         every.tick().await;
         let list = rw.attacher.members.list();
         let others = list.others(welcome.node, &welcome.address);
-        let detached = others.filter(|member| !rw.committer.replicas.has(member.node));
+        let detached = others.filter(|member| !rw.replicas.has(member.node));
         let addresses = addresses_to_ask(detached, &rw.configured_addresses);
         let visits = Vec::from_iter(addresses.iter().map(|address| reconcile_member(rw, address)));
         for error in join_all(visits).await.into_iter().filter_map(Result::err) {

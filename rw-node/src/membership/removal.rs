@@ -69,15 +69,14 @@ impl Rw {
         let refused = |why: String| Err(Error::InvalidArgument(why));
         let (name, id) = (&member.name, member.node);
         let attached = || refused(format!("{name} is attached; stop it before removing it"));
-        let committer = &self.committer;
         if !self.attacher.members.begin_removal(id) {
             return attached();
         }
-        let mode = committer.settings.default;
+        let mode = self.committer.default_mode();
         if let Some(word) = position_word(mode) {
             // Not just the commit LSN: a batch may be committing on the strength of that member's last report.
             let end = self.wal.appended();
-            while !committer.replicas.have_reached(usize::from(mode.replicas()), word, end) {
+            while !self.replicas.have_reached(usize::from(mode.replicas()), word, end) {
                 if self.stop.is_stopped() {
                     return Err(Error::Stopping);
                 }

@@ -23,6 +23,7 @@ use headwater_protocol::replication::{
     Attach, DENIED, Hello, Refusal, SILENT_LEASES, STEP_MAX, ToRo, ToRw, Welcome, receive, send,
 };
 use headwater_rdma::{Link, Region};
+use headwater_shard_log::ShardLog;
 use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::Wal;
 use parking_lot::Mutex;
@@ -30,10 +31,10 @@ use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{info, warn};
 
-use crate::lease::leader::Fence;
+use crate::authority::Authority;
 use crate::membership::members::Members;
 use crate::replication::rdma_listener::RdmaListener;
-use crate::replication::replicas::Replica;
+use crate::replication::replicas::{Replica, Replicas};
 use crate::replication::ship::threads::{STACK_BYTES, Shippers};
 use crate::replication::ship::{ShipTask, Shipper};
 use crate::write::commit::Committer;
@@ -57,6 +58,9 @@ pub(crate) struct Attacher {
     pub(crate) log_region: Arc<Region>,
     pub(crate) table: Arc<Region>,
     pub(crate) committer: Arc<Committer>,
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) log: Arc<ShardLog>,
+    pub(crate) replicas: Arc<Replicas>,
     pub(crate) stop: Stop,
     pub(crate) closing: Stop,
     pub(crate) pending_links: PendingLinks,
@@ -77,8 +81,6 @@ pub(crate) struct Attacher {
     pub(crate) layers: Sender,
     pub(crate) memory: Memory,
     pub(crate) permits: ConnectionPermits,
-    /// `None` without etcd.
-    pub(crate) fence: Option<Arc<Fence>>,
 }
 
 /// Why an RO is not attached.
@@ -164,7 +166,7 @@ impl Attacher {
         permit: OwnedSemaphorePermit,
     ) -> Result<(), AttachError> {
         stream.set_timeout(Some(STEP_MAX))?;
-        let embedded = &self.committer.replicas.embedded;
+        let embedded = &self.replicas.embedded;
         let tracked = match (&stream, &restricted) {
             (Stream::Tcp(wire), Some(_)) => Some(embedded.track(wire.socket())?),
             _ => None,
@@ -293,9 +295,9 @@ impl Attacher {
         let OpenLink { shipper, start, response } = link;
         let replica = &shipper.replica;
         if shipper.is_embedded {
-            self.committer.replicas.embedded.add(replica).inspect_err(|_| replica.link.close())?;
+            self.replicas.embedded.add(replica).inspect_err(|_| replica.link.close())?;
         } else {
-            self.committer.replicas.add(replica)?;
+            self.replicas.add(replica)?;
         }
         // After an error below, dropping the task closes the link and removes the replica again.
         let task = ShipTask::new(shipper, start, resources);
@@ -337,9 +339,9 @@ impl Attacher {
             committer: self.committer.clone(),
             members: self.members.clone(),
             heartbeat: self.welcome.lease() / 4,
-            stop: self.stop.clone(),
+            authority: self.authority.clone(),
+            replicas: self.replicas.clone(),
             closing: self.closing.clone(),
-            fence: self.fence.clone(),
             is_embedded: false,
             _access: None,
         }

@@ -23,9 +23,9 @@ use headwater_protocol::regions::progress;
 use headwater_rdma::{LinkError, Region};
 use headwater_wal::Wal;
 
-use crate::lease::leader::Fence;
+use crate::authority::Authority;
 use crate::membership::members::Members;
-use crate::replication::replicas::Replica;
+use crate::replication::replicas::{Replica, Replicas};
 use crate::write::commit::Committer;
 pub(crate) use task::ShipTask;
 
@@ -39,12 +39,10 @@ pub(crate) struct Shipper {
     pub(crate) members: Arc<Members>,
     /// The longest interval between writes of the control words and the clocks: a quarter of the lease.
     pub(crate) heartbeat: Duration,
-    /// The epoch is ending, so no lease is renewed (E3).
-    pub(crate) stop: Stop,
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) replicas: Arc<Replicas>,
     /// The log has its last record, so the commit LSN is final.
     pub(crate) closing: Stop,
-    /// With etcd: limits the RO's lease (E3).
-    pub(crate) fence: Option<Arc<Fence>>,
     pub(crate) is_embedded: bool,
     /// Closes the link if its user may no longer replicate.
     pub(crate) _access: Option<Arc<headwater_security::Access>>,
@@ -52,7 +50,7 @@ pub(crate) struct Shipper {
 
 impl Shipper {
     fn grants_read_leases(&self) -> bool {
-        !self.is_embedded || self.committer.replicas.embedded.read_leases
+        !self.is_embedded || self.replicas.embedded.read_leases
     }
 
     /// Whether the log has ended and the RO has applied all of it.

@@ -90,7 +90,7 @@ impl Pass {
         };
         loop {
             // The blocking task gets no reference to `rw`, so the role can end even if a file read hangs.
-            let log = rw.committer.log.clone();
+            let log = rw.shards.clone();
             let stop = rw.stop.clone();
             let Ok(planned) = spawn_blocking(move || pass.plan(&log, &stop)).await else {
                 // The runtime is shutting down.

@@ -83,7 +83,7 @@ impl Rw {
         // Use a blocking thread, because this takes the writer lock (C2).
         let rw = self.clone();
         let decided = tokio::task::spawn_blocking(move || {
-            let handled = rw.decide(None, deadline, decide);
+            let handled = rw.responder.submit(None, deadline, decide);
             rw.wal.wake_flusher();
             handled
         });
@@ -120,11 +120,11 @@ impl Rw {
             *handover = Some(attempt);
         }
         info!(epoch = %attempt.epoch, "stepping down for a promotion");
-        if let Err(error) = self.persist(move |dir| dir.set_pledge(attempt)).await {
+        if let Err(error) = self.persist(move |dir| dir.raise_pledge(attempt)).await {
             self.handover.lock().take_if(|current| *current == attempt);
             return Err(Error::InvalidArgument(format!("cannot persist the promise: {error}")));
         }
-        self.committer.writer.refuse();
+        self.authority.refuse_writes();
         let is_drained = self.committer.wait_visible(wal.appended(), deadline).await;
         // Only a fully committed log gets a close record.
         let start = wal.appended();
@@ -138,16 +138,14 @@ impl Rw {
 
     /// Ends the role at once, even if the disk hangs. The promise keeps a restart from resuming it.
     pub(crate) async fn superseded(&self, epoch: Epoch) {
-        // Set `handover` to refuse later step-down commands. The write below could overwrite their higher promise.
+        // Set `handover` to refuse later step-down commands.
         let pledge = {
             let mut handover = self.handover.lock();
             handover.take_if(|attempt| attempt.epoch < epoch);
             *handover.get_or_insert_with(|| Pledge { epoch, by: Uuid::new_v4() })
         };
-        let persisted = self.persist(move |dir| dir.set_pledge(pledge));
-        self.committer.writer.refuse();
-        self.committer.abort_waits();
-        self.stop.stop();
+        let persisted = self.persist(move |dir| dir.raise_pledge(pledge));
+        self.authority.step_down();
         if let Err(error) = persisted.await {
             warn!(error, "cannot persist that this RW is superseded");
         }
@@ -155,8 +153,7 @@ impl Rw {
 
     /// Ends the role under a new id, with which the node neither resumes it nor counts toward a quorum (F3).
     pub(crate) async fn retire_id(&self) {
-        self.committer.writer.refuse();
-        self.committer.abort_waits();
+        self.authority.abandon_writes();
         if let Err(error) = self.persist(|dir| dir.renew_node_id().map(drop)).await {
             warn!(error, "cannot persist a new node id");
         }

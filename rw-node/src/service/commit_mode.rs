@@ -20,7 +20,7 @@ impl Rw {
         deadline: Instant,
     ) -> Result<LastRecord, Error> {
         let refused = |why: &str| Error::InvalidArgument(format!("cannot change the commit mode: {why}"));
-        let (list, current) = (self.attacher.members.member_list(), self.committer.settings.default);
+        let (list, current) = (self.attacher.members.member_list(), self.committer.default_mode());
         if let Some(name) = self.attacher.members.first_not_upgraded() {
             return Err(refused(&format!(
                 "{name} would not keep it as the RW; upgrade that node and start it"
@@ -47,7 +47,7 @@ impl Rw {
         if self.wal.disk_full() && !health.is_at_headroom() {
             return Err(refused("the RW's disk is full"));
         }
-        if self.fence.as_ref().is_some_and(|fence| !fence.has_key()) {
+        if !self.authority.may_start_epoch() {
             return Err(refused("the RW cannot reach etcd"));
         }
         self.next_commit.set(mode).map_err(|_| Error::Stopping)?;

@@ -1,8 +1,8 @@
-//! Decides whether the RW may serve a read at each consistency level.
+//! Serves the RW's reads at each consistency level.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use headwater_node::{Found, Lookup, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
@@ -10,7 +10,6 @@ use headwater_shard_log::{AsyncLog, LogView};
 use tokio::time::timeout_at;
 
 use super::Rw;
-use crate::write::condition::ros;
 
 impl ReadSource for Rw {
     fn log(&self) -> &AsyncLog {
@@ -24,8 +23,9 @@ impl ReadSource for Rw {
         consistency: Consistency,
         _: Origin<'_>,
     ) -> Option<Found> {
-        if !self.committer.is_confirmed() {
-            return Some(self.unconfirmed().into());
+        // Checked before the lookup too, so that no result has an LSN below that of the recovered state.
+        if let Err(error) = self.authority.may_read(Consistency::Eventual) {
+            return Some(self.refuse_read(error).into());
         }
         self.awaited(consistency).is_none().then(|| self.read(view, consistency))
     }
@@ -37,14 +37,15 @@ impl ReadSource for Rw {
         _: Instant,
         deadline: Instant,
     ) -> Found {
-        if !self.committer.is_confirmed() {
-            return self.unconfirmed().into();
+        if let Err(error) = self.authority.may_read(Consistency::Eventual) {
+            return self.refuse_read(error).into();
         }
         if let Some(lsn) = self.awaited(consistency)
             && timeout_at(deadline.into(), self.committer.visible().reached(lsn)).await.is_err()
         {
+            let why = format!("timed out waiting for LSN {lsn}, which this RW has not committed");
             return self
-                .behind(format!("timed out waiting for LSN {lsn}, which this RW has not committed"))
+                .refuse_read(Error::ReplicaBehind { applied: self.committer.visible().get(), why })
                 .into();
         }
         self.read(self.log.view(&query).await, consistency)
@@ -54,7 +55,7 @@ impl ReadSource for Rw {
 impl Rw {
     /// The LSN that a read requires, if that has not committed.
     #[inline]
-    fn awaited(&self, consistency: Consistency) -> Option<Lsn> {
+    pub(super) fn awaited(&self, consistency: Consistency) -> Option<Lsn> {
         let Consistency::AtLeast(lsn) = consistency else { return None };
         (self.committer.visible().get() < lsn).then_some(lsn)
     }
@@ -62,45 +63,20 @@ impl Rw {
     /// E3: the leases are checked after the lookup, so that they cover the state that it has read.
     fn read(&self, view: LogView<'_, &Lookup>, consistency: Consistency) -> Found {
         let (found, _) = view.execute(self.committer.visible().get(), Served::Rw);
-        let checked = match consistency {
-            Consistency::Strong => self.check_newest(Duration::ZERO),
-            Consistency::Bounded(age) => self.check_newest(age),
-            Consistency::AtLeast(_) | Consistency::Eventual => Ok(()),
-        };
-        if let Err(error) = checked {
-            return error.into();
+        if let Err(error) = self.authority.may_read(consistency) {
+            return self.refuse_read(error).into();
         }
         self.counters.count_reads(Served::Rw, 1);
         found
     }
 
-    /// Checks that the state was the newest at most `age` ago.
-    #[inline]
-    fn check_newest(&self, age: Duration) -> Result<(), Error> {
-        if self.stop.is_stopped() {
-            // Another node may already be the RW.
-            return Err(Error::Stopping);
-        }
-        if let Some(why) = self.committer.quorum_lease.refusal(age) {
-            return Err(self.behind(why));
-        }
-        if self.fence.as_ref().is_some_and(|fence| !fence.holds()) {
-            return Err(self.behind("it lost its etcd leader lease".into()));
-        }
-        Ok(())
-    }
-
-    /// The error of every read until the ROs have confirmed the recovered log.
-    pub(super) fn unconfirmed(&self) -> Error {
-        let needed = ros(self.committer.settings.default.replicas());
-        self.behind(format!("this RW has just started, and needs {needed} to confirm its log"))
-    }
-
-    /// Counts and reports a read that cannot be served.
+    /// Counts a read that cannot be served, unless this node is stopping.
     #[cold]
-    fn behind(&self, why: String) -> Error {
-        self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
-        Error::ReplicaBehind { applied: self.committer.visible().get(), why }
+    pub(super) fn refuse_read(&self, error: Error) -> Error {
+        if error != Error::Stopping {
+            self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
+        }
+        error
     }
 }
 

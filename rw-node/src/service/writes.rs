@@ -33,7 +33,7 @@ impl Rw {
         if let Write::Commit(commit) = write {
             // A commit without operations is a read: it needs no receipt, and its user may not log one.
             let id = id.filter(|_| !commit.operations.is_empty());
-            return match self.committer.writer.prepare(&commit) {
+            return match self.writer.prepare(&commit) {
                 Ok(prefixes) => {
                     self.check_prefixes(self.log.try_view(Whole), commit, prefixes, id, mode, deadline)
                 }
@@ -106,7 +106,7 @@ impl Rw {
         deadline: Instant,
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided + Send + 'static,
     ) -> Handled {
-        match self.log.try_view(Whole).filter(|_| !is_large && !self.committer.writer.is_busy()) {
+        match self.log.try_view(Whole).filter(|_| !is_large && !self.writer.is_busy()) {
             Some(view) => self.attempt(view, is_large, mode, deadline, decide),
             None => Handled::Preparing(
                 self.clone().decide_later(is_large, mode, deadline, Box::new(decide)).boxed(),
@@ -138,7 +138,7 @@ impl Rw {
             if is_large {
                 return unblock(|| decide(self.log.blocking_view())).await;
             }
-            if !self.committer.writer.is_busy() || Instant::now() >= deadline {
+            if !self.writer.is_busy() || Instant::now() >= deadline {
                 return decide(view);
             }
             tokio::time::sleep(BUSY_PAUSE).await;
@@ -156,7 +156,7 @@ impl Rw {
         decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
     ) -> Handled {
         let mut deferred = None;
-        let handled = self.decide(mode, deadline, |writer, condition| {
+        let handled = self.responder.submit(mode, deadline, |writer, condition| {
             let mut decided = decide(writer, condition);
             deferred = decided.deferred.take();
             decided
@@ -184,23 +184,10 @@ impl Rw {
                 if Instant::now() >= deadline {
                     return Error::Overloaded(EVICTION_BEHIND.into()).into();
                 }
-                if !self.committer.writer.awaits_eviction(added) {
+                if !self.writer.awaits_eviction(added) {
                     return self.decide_later(is_large, mode, deadline, decide).await;
                 }
             }
         }))
-    }
-
-    pub(super) fn decide(
-        &self,
-        mode: Option<CommitMode>,
-        deadline: Instant,
-        decide: impl FnOnce(&Writer, CommitCondition) -> Decided,
-    ) -> Handled {
-        // Reject before the append. `guarded` withholds only the reply, so the write would commit and be readable.
-        if self.fence.as_ref().is_some_and(|fence| !fence.holds()) {
-            return Error::NotWritable { rw: String::new() }.into();
-        }
-        self.guarded(self.committer.submit(mode, deadline, decide))
     }
 }

@@ -40,7 +40,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug_span, error};
 
-use crate::lease::quorum::QuorumLease;
 use crate::lease::read::{LogPositions, ReadLeases};
 use crate::replication::replicas::Replicas;
 use crate::write::condition::{Applied, CommitCondition, ReplicaPositions};
@@ -60,19 +59,11 @@ pub(crate) struct CommitSettings {
     pub(crate) default: CommitMode,
     /// Whether a write is refused when fewer ROs are attached than its mode waits for.
     pub(crate) refuse_when_short: bool,
-    /// Whether voters may replace this RW without any fence but the quorum lease (F25).
-    pub(crate) permits_elections: bool,
     /// The duration of read leases.
     pub(crate) read_lease_us: u64,
 }
 
 impl CommitSettings {
-    /// F25. Whether a write in `mode` is acknowledged only under the quorum lease. Nothing else would keep a replaced RW from
-    /// acknowledging it.
-    pub(crate) fn needs_quorum_lease(&self, mode: CommitMode) -> bool {
-        self.permits_elections && mode.replicas() < self.default.replicas()
-    }
-
     /// The commit condition of the recovered log. A restarted RW keeps its whole log, including records that
     /// were waiting for ROs (W8). A failover could still lose those, so until the default mode is met for
     /// them the RW serves no read and commits no later write, in any mode.
@@ -83,23 +74,22 @@ impl CommitSettings {
 
 /// Runs the steps of W3, and owns the positions that they advance.
 ///
+/// Invariant: visible ≤ commit LSN ≤ stamped ≤ flushed.
+///
 /// Lock order: the WAL's flush lock, `commit_lock`, the writer lock. Never wait for a commit under the writer lock.
 pub(crate) struct Committer {
-    pub(crate) writer: Arc<Writer>,
-    pub(crate) table: Table,
-    pub(crate) log: Arc<ShardLog>,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) settings: CommitSettings,
-    pub(crate) applied: Applied,
-    pub(crate) quorum_lease: QuorumLease,
+    pub(super) writer: Arc<Writer>,
+    table: Table,
+    pub(super) log: Arc<ShardLog>,
+    pub(super) replicas: Arc<Replicas>,
+    settings: CommitSettings,
+    pub(super) applied: Applied,
     /// Set when requests must stop waiting for ROs, because the role is ending.
     waits_aborted: Stop,
-    pub(crate) wal: Arc<Wal>,
-    /// Why the last record that the checkpointer requested did not commit.
-    pub(crate) advance_error: Mutex<Option<String>>,
-    pub(crate) recent: Arc<RecentLog>,
+    pub(super) wal: Arc<Wal>,
+    recent: Arc<RecentLog>,
     visible: Position,
-    pub(crate) stages: Stages,
+    stages: Stages,
     /// The last applied record, at which a checkpoint can begin.
     last: Mutex<LastRecord>,
     /// The last record of the previous epoch, if it is known to be committed.
@@ -122,8 +112,6 @@ impl Committer {
         let visible = Position::new(wal.published());
         let applied = Applied::default();
         let last = Mutex::new(wal.first_record());
-        let lease = wal.history().current().map_or(Duration::ZERO, |epoch| epoch.lease());
-        let quorum_lease = QuorumLease::new(settings.default, replicas.clone(), lease, wal.recovered());
         let read_leases = Mutex::new(ReadLeases::new(settings.read_lease_us));
         let (waits_aborted, stages) = (Stop::default(), Stages::default());
         // Noted before any RO attaches, so that each reports at once when it has the recovered log.
@@ -135,9 +123,7 @@ impl Committer {
             replicas,
             settings,
             applied,
-            quorum_lease,
             waits_aborted,
-            advance_error: Mutex::default(),
             recent: RecentLog::of_rw(&wal),
             wal,
             visible,
@@ -153,6 +139,26 @@ impl Committer {
     pub(crate) fn continuing(self, end: LastRecord) -> Committer {
         let is_committed = Lsn::ZERO < end.lsn && end.lsn <= self.published();
         Committer { inherited: is_committed.then_some(end), ..self }
+    }
+
+    /// The mode of a write that specifies none.
+    pub(crate) fn default_mode(&self) -> CommitMode {
+        self.settings.default
+    }
+
+    /// The duration of read leases.
+    pub(crate) fn read_lease_us(&self) -> u64 {
+        self.settings.read_lease_us
+    }
+
+    /// The committed records that are still in the WAL.
+    pub(crate) fn recent(&self) -> &Arc<RecentLog> {
+        &self.recent
+    }
+
+    /// The histograms of a write's stages.
+    pub(crate) fn stages(&self) -> &Stages {
+        &self.stages
     }
 
     /// The LSN up to which all steps are complete. Responses wait for it.
@@ -183,7 +189,12 @@ impl Committer {
 
     /// Whether the recovered log is committed. No later record commits before it.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.visible.get() >= self.wal.recovered()
+        self.covers_recovered_log(self.visible.get())
+    }
+
+    /// Whether the log up to `lsn` includes all that this epoch has started with.
+    pub(crate) fn covers_recovered_log(&self, lsn: Lsn) -> bool {
+        lsn >= self.wal.recovered()
     }
 
     /// The control word `AWAITED`: the RO positions that commits or responses wait for.
@@ -191,15 +202,9 @@ impl Committer {
         self.writer.awaited.bits(self.published())
     }
 
-    /// The commit condition of a new write. Fails if too few ROs are attached and `commit_when_short` is `refuse`,
-    /// or if the write could not be acknowledged for lack of the quorum lease.
-    pub(crate) fn condition(
-        &self,
-        requested: Option<CommitMode>,
-        deadline: Instant,
-    ) -> Result<CommitCondition, Error> {
+    /// The commit condition of a new write. Fails if too few ROs are attached and `commit_when_short` is `refuse`.
+    pub(super) fn condition(&self, mode: CommitMode, deadline: Instant) -> Result<CommitCondition, Error> {
         let CommitSettings { default, refuse_when_short, .. } = self.settings;
-        let mode = requested.unwrap_or(default);
         let needed = u32::from(mode.replicas());
         if refuse_when_short && needed > 0 {
             let attached = self.replicas.attached();
@@ -207,17 +212,9 @@ impl Committer {
                 return Err(Error::TooFewReplicas { attached, needed });
             }
         }
-        if let Some(why) = self.lease_refusal(mode) {
-            return Err(Error::ReplicaBehind { applied: self.visible.get(), why });
-        }
         let can_fall_back = mode != default && mode != CommitMode::Local;
         let from = || deadline.min(Instant::now() + FALLBACK_AFTER_MAX);
         Ok(CommitCondition { mode, fallback: can_fall_back.then(|| (from(), default)) })
-    }
-
-    /// Why a write in `mode` may not be acknowledged now, although it has met that mode.
-    pub(crate) fn lease_refusal(&self, mode: CommitMode) -> Option<String> {
-        self.settings.needs_quorum_lease(mode).then(|| self.quorum_lease.refusal(Duration::ZERO)).flatten()
     }
 
     /// Called when RO positions or the commit quorum change, or a deadline passes. That matters only if ROs are
@@ -291,6 +288,13 @@ impl Committer {
         let began = Instant::now();
         batch.iter().for_each(|record| record.write.stamp(&self.table, record.lsn));
         self.table.stamp_global(to);
+
+        // Nothing is readable yet, so a violation ends the process before any client can depend on it.
+        let positions = [self.visible.get(), self.published(), to, self.table.global(), self.wal.flushed()];
+        assert!(
+            positions.is_sorted(),
+            "visible ≤ commit LSN ≤ batch ≤ stamped ≤ flushed does not hold: {positions:?}"
+        );
 
         let last = batch.last().map(|record| record.last);
         let mut visible = Vec::with_capacity(batch.len());

@@ -15,7 +15,7 @@ pub(crate) async fn write(committer: &Committer, is_bootstrap: bool) -> Result<(
         return Ok(());
     }
     // Like the first epoch's start, a new cluster's record waits for no RO.
-    let mode = if is_bootstrap { CommitMode::Local } else { committer.settings.default };
+    let mode = if is_bootstrap { CommitMode::Local } else { committer.default_mode() };
     let lsn = committer.writer.start_format(CommitCondition { mode, fallback: None })?;
     committer.wal.wake_flusher();
     if !is_bootstrap {

@@ -14,6 +14,7 @@ use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tracing::debug_span;
 
+use crate::authority::Authority;
 use crate::write::commit::Committer;
 use crate::write::condition::{AwaitsApplied, CommitCondition, ros};
 use crate::write::writer::{Basis, Decided, Writer};
@@ -21,9 +22,19 @@ use crate::write::writer::{Basis, Decided, Writer};
 /// How often a repetition checks the ROs' positions. They notify the RW only for records that are not committed.
 const POSITIONS_POLL: Duration = Duration::from_millis(20);
 
-impl Committer {
+/// Takes a write from its decision to its response.
+pub(crate) struct Responder {
+    committer: Arc<Committer>,
+    authority: Arc<Authority>,
+}
+
+impl Responder {
+    pub(crate) fn new(committer: Arc<Committer>, authority: Arc<Authority>) -> Arc<Responder> {
+        Arc::new(Responder { committer, authority })
+    }
+
     /// Decides a write now. The caller starts the flush. The response waits until the records that it depends on are
-    /// visible (W3, W4) and, in the mode `applied`, applied by ROs. It then passes [`Committer::if_current`] (E3).
+    /// visible (W3, W4) and, in the mode `applied`, applied by ROs. The [`Authority`] must then vouch for it (E3).
     pub(crate) fn submit(
         self: &Arc<Self>,
         requested: Option<CommitMode>,
@@ -43,28 +54,34 @@ impl Committer {
         deadline: Instant,
         decide: &mut dyn FnMut(&Writer, CommitCondition) -> Decided,
     ) -> Handled {
-        let condition = match self.condition(requested, deadline) {
+        let Responder { committer, authority } = &**self;
+        let mode = requested.unwrap_or(committer.default_mode());
+        let admit = |condition| authority.may_append(mode).map(|()| condition);
+        let condition = match committer.condition(mode, deadline).and_then(admit) {
             Ok(condition) => condition,
             Err(refused) => return Handled::Now(Reply::Error(refused)),
         };
         // Before the append, so that the shipment of this record already asks the ROs to report their applied LSN.
         let applied = match condition.mode {
-            CommitMode::Applied(replicas) => Some((AwaitsApplied::new(&self.writer.awaited), replicas)),
+            CommitMode::Applied(replicas) => Some((AwaitsApplied::new(&committer.writer.awaited), replicas)),
             _ => None,
         };
         let began = Instant::now();
         let Decided { reply, basis, after, .. } =
-            debug_span!("append").in_scope(|| decide(&self.writer, condition));
+            debug_span!("append").in_scope(|| decide(&committer.writer, condition));
         if basis == Basis::Repetition {
             return Handled::Later(self.clone().repeat(reply, after, condition.mode, deadline).boxed());
         }
         let is_write = matches!(basis, Basis::Record | Basis::Receipt);
         if is_write {
-            self.stages.append.record_since(began);
+            committer.stages().append.record_since(began);
         }
         let applied = applied.filter(|_| is_write);
-        if self.visible().get() >= after && applied.is_none() && !may_have_fallen_back(is_write, &condition) {
-            return Handled::Now(self.if_current(reply, basis, condition.mode));
+        if committer.visible().get() >= after
+            && applied.is_none()
+            && !may_have_fallen_back(is_write, &condition)
+        {
+            return Handled::Now(authority.vouch_for(reply, basis, mode));
         }
         if basis == Basis::Record && applied.is_none() && condition.fallback.is_none() {
             return Handled::Committing(
@@ -75,10 +92,11 @@ impl Committer {
         if let Some((from, _)) = condition.fallback.filter(|_| is_write) {
             self.fall_back(after, from);
         }
-        let committer = self.clone();
+        let responder = self.clone();
         let wait = async move {
+            let committer = &responder.committer;
             if !committer.wait_visible(after, deadline).await || may_have_fallen_back(is_write, &condition) {
-                return Reply::Error(not_visible(is_write, after, &condition, committer.waits_for_holders()));
+                return responder.not_visible(is_write, after, &condition);
             }
             if let Some((_awaits, replicas)) = applied {
                 let is_applied = tokio::select! {
@@ -92,7 +110,7 @@ impl Committer {
                     )));
                 }
             }
-            committer.if_current(reply, basis, condition.mode)
+            responder.authority.vouch_for(reply, basis, mode)
         };
         Handled::Later(wait.boxed())
     }
@@ -100,49 +118,26 @@ impl Committer {
     /// Returns an earlier attempt's reply once its record meets `mode`. It may have committed in a weaker mode.
     async fn repeat(self: Arc<Self>, reply: Reply, lsn: Lsn, mode: CommitMode, deadline: Instant) -> Reply {
         let is_met = async {
-            self.visible().reached(lsn).await;
-            while !self.replicas.positions().acknowledge(mode, lsn) {
+            self.committer.visible().reached(lsn).await;
+            while !self.committer.replicas.positions().acknowledge(mode, lsn) {
                 sleep(POSITIONS_POLL).await;
             }
         };
         tokio::select! {
             biased;
-            () = is_met => return self.if_current(reply, Basis::Repetition, mode),
+            () = is_met => return self.authority.vouch_for(reply, Basis::Repetition, mode),
             () = sleep_until(deadline.into()) => {}
-            () = self.until_waits_aborted() => {}
+            () = self.committer.until_waits_aborted() => {}
         }
         Reply::Error(Error::Unknown(format!(
             "an earlier attempt is in the log by LSN {lsn}, but has not met the commit mode `{mode}`"
         )))
     }
 
-    /// Withholds a reply that depends on the shards' states, unless the quorum lease shows that they are the newest.
-    ///
-    /// A write that was made needs no lease if its `mode` is at least the default: every promotion quorum includes one of
-    /// the ROs that have it (E4). A weaker one needs the lease only under F25.
-    fn if_current(&self, reply: Reply, basis: Basis, mode: CommitMode) -> Reply {
-        if basis == Basis::Record
-            && let Some(why) = self.lease_refusal(mode)
-        {
-            return Error::Unknown(format!("the write is in this RW's log, but {why}")).into();
-        }
-        if matches!(basis, Basis::State | Basis::Receipt | Basis::Repetition)
-            && let Some(why) = self.quorum_lease.refusal(Duration::ZERO)
-        {
-            return Reply::Error(match basis {
-                Basis::Repetition => {
-                    Error::Unknown(format!("an earlier attempt is in this RW's log, but {why}"))
-                }
-                _ => Error::ReplicaBehind { applied: self.visible().get(), why },
-            });
-        }
-        reply
-    }
-
     /// Retries committing the record at `lsn` at the time `from`, when its commit mode falls back to the default. This
     /// needs its own task, because the client may disconnect and no other event may follow.
-    fn fall_back(self: &Arc<Self>, lsn: Lsn, from: Instant) {
-        let committer = self.clone();
+    fn fall_back(&self, lsn: Lsn, from: Instant) {
+        let committer = self.committer.clone();
         tokio::spawn(async move {
             if timeout_at(from.into(), committer.visible().reached(lsn)).await.is_err() {
                 // In `unblock`, because it may apply all the writes that waited behind the record (C3).
@@ -150,21 +145,46 @@ impl Committer {
             }
         });
     }
+
+    /// The reply if the record at `lsn` has not committed in time.
+    fn not_visible(&self, is_write: bool, lsn: Lsn, condition: &CommitCondition) -> Reply {
+        if !is_write {
+            // The request appended nothing, so its outcome is known (W8).
+            let why =
+                "the result depends on an earlier write that did not commit in time; nothing was written";
+            return self.authority.vouch_for(
+                Error::Overloaded(why.into()).into(),
+                Basis::Request,
+                condition.mode,
+            );
+        }
+        let mut why = format!("the write is in the log at LSN {lsn}; it becomes visible when {condition}");
+        if self.committer.waits_for_holders() {
+            why += "; each read lease holder must also receive it or lose its lease";
+        }
+        if self.committer.replicas.attached() < self.committer.default_mode().replicas().into() {
+            why += "; too few voters are attached: start them, or remove lost ones with `headwater forget`";
+        }
+        Error::Unknown(why).into()
+    }
 }
 
-impl Acknowledger for Committer {
+impl Acknowledger for Responder {
     fn may_acknowledge(&self, lsn: Lsn) -> bool {
-        // The write's mode is unknown here, so without the lease `acknowledge` decides.
-        self.visible().get() >= lsn && self.lease_refusal(CommitMode::Local).is_none()
+        // The write's mode is unknown here, so this assumes the weakest. If that fails, `acknowledge` decides.
+        self.committer.visible().get() >= lsn
+            && self.authority.may_acknowledge(Basis::Record, CommitMode::Local).is_ok()
     }
 
     fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
         Box::pin(async move {
-            if self.visible().get() >= write.lsn || self.wait_visible(write.lsn, write.deadline).await {
-                return self.if_current(write.reply, Basis::Record, write.mode);
+            let committer = &self.committer;
+            if committer.visible().get() >= write.lsn
+                || committer.wait_visible(write.lsn, write.deadline).await
+            {
+                return self.authority.vouch_for(write.reply, Basis::Record, write.mode);
             }
-            let condition = CommitCondition { mode: write.mode, fallback: None };
-            not_visible(true, write.lsn, &condition, self.waits_for_holders()).into()
+            self.not_visible(true, write.lsn, &CommitCondition { mode: write.mode, fallback: None })
         })
     }
 }
@@ -172,19 +192,4 @@ impl Acknowledger for Committer {
 /// Whether the write may have committed by its fallback, and not in the requested mode.
 fn may_have_fallen_back(is_write: bool, condition: &CommitCondition) -> bool {
     is_write && condition.fallback.is_some_and(|(from, _)| Instant::now() >= from)
-}
-
-fn not_visible(is_write: bool, lsn: Lsn, condition: &CommitCondition, has_holders: bool) -> Error {
-    if is_write {
-        let holders =
-            if has_holders { "; each read lease holder must also receive it or lose its lease" } else { "" };
-        Error::Unknown(format!(
-            "the write is in the log at LSN {lsn}; it becomes visible when {condition}{holders}"
-        ))
-    } else {
-        // The request appended nothing, so its outcome is known (W8).
-        Error::Overloaded(
-            "the result depends on an earlier write that did not commit in time; nothing was written".into(),
-        )
-    }
 }

@@ -236,6 +236,8 @@ impl Decided {
 ///
 /// The caller starts the flush after the decision, outside the lock.
 pub(crate) struct Writer {
+    /// The node is stepping down or stopping, and rejects all writes. It is set under the lock of `state`.
+    refuses: AtomicBool,
     /// What the records in flight wait for from ROs.
     pub(crate) awaited: Arc<Awaited>,
     /// The LSN of this epoch's last change to the retention policies, committed or not.
@@ -268,8 +270,6 @@ struct State {
     added: quota::Added,
     /// The newest retention policies and their LSN, committed or not.
     policies: Option<(Bytes, Lsn)>,
-    /// The node is stepping down or stopping, and rejects all writes.
-    refuses: bool,
 }
 
 impl Writer {
@@ -290,10 +290,10 @@ impl Writer {
             last_retry: Lsn::ZERO,
             added: Default::default(),
             policies: Policies::stored(&log),
-            refuses: false,
         };
         Writer {
             awaited: Arc::default(),
+            refuses: AtomicBool::new(false),
             policies_changed: watch::Sender::default(),
             log,
             in_flight_max,
@@ -351,7 +351,14 @@ impl Writer {
 
     /// Rejects every later write with `NotWritable`.
     pub(crate) fn refuse(&self) {
-        self.state.lock().refuses = true;
+        let _state = self.state.lock();
+        self.refuses.store(true, Relaxed);
+    }
+
+    /// False after [`Writer::refuse`]. Only under the writer lock does true hold until an append.
+    #[inline]
+    pub(crate) fn accepts_writes(&self) -> bool {
+        !self.refuses.load(Relaxed)
     }
 
     /// Appends the close record, after which appends fail, and returns the log's end.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "the helpers belong to tests too")]
 
 mod addresses;
+mod authority;
 mod candidate;
 mod commit_mode;
 mod doubt;

@@ -1,6 +1,7 @@
 use std::sync::atomic::AtomicBool;
 
-use headwater_protocol::CommitMode;
+use headwater_node::{Handled, Reply};
+use headwater_protocol::Error;
 
 use super::*;
 use crate::write::commit::tests::Test;
@@ -8,19 +9,22 @@ use crate::write::commit::tests::Test;
 #[tokio::test]
 async fn e3_a_queued_write_needs_its_commit_and_the_leader_lease() {
     static HAS_LEASE: AtomicBool = AtomicBool::new(true);
-    let (test, lease) = (Test::new(CommitMode::Received(1), false), Duration::from_secs(60));
-    let fence = Arc::new(Fence {
+    let lease = Duration::from_secs(60);
+    let mut test = Test::new(CommitMode::Received(1), false);
+    test.set_leader_lease(Fence {
         holds: ArcSwap::from_pointee(Arc::new(|| HAS_LEASE.load(Ordering::SeqCst))),
         key: None,
-        committer: test.committer.clone(),
+        replicas: Arc::default(),
         members: test.members(),
+        epoch: Epoch::NONE,
+        mode: CommitMode::Received(1),
+        recovered: Lsn::ZERO,
         node: Uuid::nil(),
         address: String::new(),
         lease,
         confirmed_us: 0.into(),
     });
-    let Handled::Committing(write, acknowledger) = guarded(&fence, test.write(None, None, lease).await)
-    else {
+    let Handled::Committing(write, acknowledger) = test.write(None, None, lease).await else {
         panic!("the write cannot be queued");
     };
     assert!(!acknowledger.may_acknowledge(write.lsn));
@@ -30,4 +34,6 @@ async fn e3_a_queued_write_needs_its_commit_and_the_leader_lease() {
     assert!(!acknowledger.may_acknowledge(write.lsn));
     let reply = acknowledger.acknowledge(write).await;
     assert!(matches!(&reply, Reply::Error(Error::Unknown(why)) if why.contains("leader lease")), "{reply:?}");
+    let refused = test.write(Some(0), None, lease).await;
+    assert!(matches!(refused, Handled::Now(Reply::Error(Error::NotWritable { .. }))));
 }

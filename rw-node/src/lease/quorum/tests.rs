@@ -22,7 +22,7 @@ fn quorum_lease(mode: CommitMode) -> QuorumLease {
 }
 
 fn holds(quorum_lease: &QuorumLease) -> bool {
-    quorum_lease.refusal(Duration::ZERO).is_none()
+    quorum_lease.holds(Duration::ZERO)
 }
 
 #[test]
@@ -66,9 +66,10 @@ fn the_lease_expires_and_a_later_echo_renews_it() {
     let lease_us = LEASE.as_micros() as u64;
     let long_ago = lease_clock_us().checked_sub(lease_us + 1).expect("this machine was not started just now");
     let ro = ro(&quorum_lease, true, RECOVERED, long_ago);
-    let why = quorum_lease.refusal(Duration::ZERO).expect("the lease has expired");
+    assert!(!holds(&quorum_lease));
+    let why = quorum_lease.describe_expiry();
     assert!(why.contains("one RO") && why.contains("lease"), "{why}");
-    assert_eq!(quorum_lease.refusal(Duration::from_secs(60)), None, "a bounded read tolerates it");
+    assert!(quorum_lease.holds(Duration::from_secs(60)), "a bounded read tolerates it");
     ro.set_word(progress::CLOCK_ECHO, lease_clock_us());
     assert!(holds(&quorum_lease));
 }

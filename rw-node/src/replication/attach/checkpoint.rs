@@ -54,7 +54,7 @@ impl Attacher {
             return self.refuse(&mut stream, Refusal::Invalid, "the RW has no checkpoint yet".into());
         };
         // Before the file is opened, so that the log after the checkpoint is retained throughout the transfer.
-        self.committer.replicas.retain_log(hello.node, *lsn);
+        self.replicas.retain_log(hello.node, *lsn);
         let mut file = File::open(path)?;
         let bytes = file.metadata()?.len();
         let at = if from == *lsn && have <= bytes { have } else { 0 };
@@ -95,9 +95,7 @@ impl Attacher {
         };
         if blocked_since.is_some_and(|since| since.elapsed() >= COMMIT_TIMEOUT) && !self.stop.is_stopped() {
             error!("corrupt log keeps the ROs from attaching; stepping down");
-            self.committer.writer.refuse();
-            self.committer.abort_waits();
-            self.stop.stop();
+            self.authority.step_down();
         }
     }
 }

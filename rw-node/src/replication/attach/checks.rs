@@ -60,7 +60,7 @@ impl Attacher {
         if node == ours.node {
             return Some((Refusal::Itself, both(&ours.name, &ours.address)));
         }
-        let rival = self.committer.replicas.rival(node, &hello.name, &hello.address)?;
+        let rival = self.replicas.rival(node, &hello.name, &hello.address)?;
         let claim = rival.claims.lock().claim(lease_clock_us(), rival.word(progress::CLOCK_ECHO));
         // Until the duplicate is confirmed, refuse with `Stopping`, after which ROs of every version retry.
         let refusal = if claim == Claim::Duplicate { Refusal::Itself } else { Refusal::Stopping };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
+use headwater_protocol::Consistency;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
 use headwater_protocol::formats::Formats;
 use headwater_protocol::replication::{
@@ -84,13 +85,13 @@ impl Attacher {
 
     /// The reason to refuse an embedded replica, if any. Temporary refusals use `Stopping`, so that it retries.
     fn check_embedded(&self, hello: &Hello) -> Option<(Refusal, String)> {
-        let embedded = &self.committer.replicas.embedded;
+        let embedded = &self.replicas.embedded;
         Some(if hello.name.len() > NAME_BYTES_MAX {
             (Refusal::Invalid, format!("the replica's name exceeds {NAME_BYTES_MAX} bytes"))
         } else if !embedded.has_room_for(hello.node) {
             let refusal = if embedded.max == 0 { Refusal::Invalid } else { Refusal::Stopping };
             (refusal, format!("it serves at most {} embedded replicas; raise embedded_max", embedded.max))
-        } else if !self.committer.is_confirmed() {
+        } else if self.authority.may_read(Consistency::Eventual).is_err() {
             (Refusal::Stopping, "it has just started, and its ROs have not confirmed its log yet".into())
         } else {
             return self.check_cluster(hello);
@@ -102,20 +103,18 @@ impl Attacher {
         let (committer, mut out) = (&self.committer, BufWriter::with_capacity(64 << 10, stream));
         let from = committer.last();
         info!(replica = %hello.name, from = %from.lsn, "sending a copy of the state");
-        committer.replicas.embedded.retain(hello.node, Some(from.lsn));
+        self.replicas.embedded.retain(hello.node, Some(from.lsn));
         send(&mut out, &from)
-            .and_then(|()| {
-                copy::write(&committer.log, selection, &mut out, || committer.published_after_batch())
-            })
+            .and_then(|()| copy::write(&self.log, selection, &mut out, || committer.published_after_batch()))
             .and_then(|()| out.flush())
-            .inspect_err(|_| committer.replicas.embedded.retain(hello.node, None))
+            .inspect_err(|_| self.replicas.embedded.retain(hello.node, None))
     }
 
     /// Charges one handshake or link like a client. Links cannot be shed, so they get only half of the memory.
     fn reserve(&self) -> Result<(BufferCharge, ConnectionPermit, Arc<()>), String> {
         let permits =
             self.permits.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;
-        let reservation = self.committer.replicas.embedded.reservation.clone();
+        let reservation = self.replicas.embedded.reservation.clone();
         if (Arc::strong_count(&reservation) as u64 - 1) * MEMORY_BYTES > self.memory.client_bytes().1 / 2 {
             return Err("embedded replicas use half of its memory for clients; give it more memory".into());
         }

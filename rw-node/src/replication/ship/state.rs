@@ -78,11 +78,7 @@ impl ShipState {
         if !shipper.grants_read_leases() {
             return Ok(());
         }
-        shipper.replica.link.write(
-            region::LOG,
-            log::READ_LEASE_US,
-            &[shipper.committer.settings.read_lease_us],
-        )
+        shipper.replica.link.write(region::LOG, log::READ_LEASE_US, &[shipper.committer.read_lease_us()])
     }
 
     /// Processes the RO's progress and posts at most one shipment. May block on a verbs link.
@@ -182,7 +178,7 @@ impl ShipState {
             match chunk {
                 Some(chunk) => {
                     self.feed.post(wal, replica, chunk, posts)?;
-                    committer.stages.ship.record_since(began);
+                    committer.stages().ship.record_since(began);
                 }
                 None => replica.link.post(&posts)?,
             }
@@ -206,14 +202,6 @@ impl ShipState {
 
     /// The echo of the RO's clock that renews its epoch lease, or 0 (E3).
     fn echo_us(&self, shipper: &Shipper, now: u64, committed: Lsn) -> u64 {
-        // Checked after `now` was read, so the lease starts at a moment when no other node could be the RW.
-        let only_rw_as_of = shipper.fence.as_ref().map_or(now, |fence| fence.as_of_us(now));
-        // A commit LSN that does not cover the recovered log proves no freshness.
-        let renews = !shipper.stop.is_stopped() && committed >= shipper.wal.recovered();
-        echo_us(
-            self.clock,
-            now,
-            if renews { shipper.committer.quorum_lease.as_of_us().min(only_rw_as_of) } else { 0 },
-        )
+        shipper.authority.may_renew(now, committed).map_or(0, |as_of| echo_us(self.clock, now, as_of))
     }
 }

@@ -115,8 +115,8 @@ impl ShipTask {
     }
 
     fn try_step(&mut self) -> Result<Step, ShipError> {
-        let Shipper { replica, committer, heartbeat, is_embedded, .. } = &self.shipper;
-        let schedule = &committer.replicas.schedule;
+        let Shipper { replica, replicas, heartbeat, is_embedded, .. } = &self.shipper;
+        let schedule = &replicas.schedule;
         if self.is_awaited.is_none() {
             self.state.announce(&self.shipper)?;
         }
@@ -154,7 +154,7 @@ impl ShipTask {
             {
                 info!(ro = %name, "RO detached after the complete log was sent");
             }
-            ShipError::Link(_) if shipper.committer.replicas.is_replaced(replica) => {
+            ShipError::Link(_) if shipper.replicas.is_replaced(replica) => {
                 info!(ro = %name, %transport, "RO replaced its link");
             }
             ShipError::Link(error) => warn!(ro = %name, %error, "RO disconnected"),
@@ -176,8 +176,7 @@ impl ShipTask {
 
 impl Drop for ShipTask {
     fn drop(&mut self) {
-        let Shipper { replica, committer, is_embedded, .. } = &self.shipper;
-        let replicas = &committer.replicas;
+        let Shipper { replica, replicas, is_embedded, .. } = &self.shipper;
         replica.link.close();
         replicas.schedule.remove(&replica.progress);
         if *is_embedded { replicas.embedded.remove(replica) } else { replicas.remove(replica) }

@@ -2,6 +2,7 @@ use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::AtomicBool;
 use std::thread;
+use std::time::Duration;
 
 use headwater_node::config::Common;
 use headwater_node::{Host, Operation, Read, Reply};

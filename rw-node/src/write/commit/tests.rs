@@ -12,8 +12,12 @@ use headwater_timestamp::Layout;
 use headwater_wal::{Flusher, Words, spawn_flusher};
 
 use super::*;
+use crate::authority::Authority;
+use crate::lease::leader::Fence;
+use crate::lease::quorum::QuorumLease;
 use crate::membership::members::Members;
 use crate::replication::replicas::Replica;
+use crate::write::response::Responder;
 use crate::write::writer::Decided;
 
 const COMMITS: u64 = 3000;
@@ -32,9 +36,17 @@ fn shard() -> ShardName {
     ShardName::new("a").unwrap()
 }
 
+fn authority(committer: &Arc<Committer>, leader_lease: Option<Arc<Fence>>) -> Arc<Authority> {
+    let replicas = committer.replicas.clone();
+    let quorum_lease = QuorumLease::new(committer.default_mode(), replicas, LONG, committer.wal.recovered());
+    let writer = committer.writer.clone();
+    Authority::new(committer.clone(), writer, quorum_lease, leader_lease, false, Stop::default()).into()
+}
+
 /// A committer with a real WAL and flusher, and fake ROs.
 pub(crate) struct Test {
     pub(crate) committer: Arc<Committer>,
+    responder: Arc<Responder>,
     wal: Arc<Wal>,
     table_words: Words,
     flusher: Option<Flusher>,
@@ -55,19 +67,20 @@ impl Test {
             log,
             Arc::new(Replicas::default()),
             wal.clone(),
-            CommitSettings {
-                default,
-                refuse_when_short,
-                permits_elections: false,
-                read_lease_us: 600_000_000,
-            },
+            CommitSettings { default, refuse_when_short, read_lease_us: 600_000_000 },
         ));
         let flusher = {
             let committer = committer.clone();
             spawn_flusher(wal.clone(), || {}, move |_| committer.advance(), |error| panic!("{error}"))
                 .unwrap()
         };
-        Test { committer, wal, table_words, flusher: Some(flusher), _dir: dir }
+        let responder = Responder::new(committer.clone(), authority(&committer, None));
+        Test { committer, responder, wal, table_words, flusher: Some(flusher), _dir: dir }
+    }
+
+    pub(crate) fn set_leader_lease(&mut self, lease: Fence) {
+        self.responder =
+            Responder::new(self.committer.clone(), authority(&self.committer, Some(lease.into())));
     }
 
     /// A member list with only the RW.
@@ -96,7 +109,7 @@ impl Test {
     ) -> Handled {
         let before = self.wal.appended();
         let expected = expected.map(|n| Seqno::new(n).unwrap());
-        let handled = self.committer.submit(mode, Instant::now() + deadline, |writer, condition| {
+        let handled = self.responder.submit(mode, Instant::now() + deadline, |writer, condition| {
             writer.compare_and_set(shard(), expected, Bytes::from_static(b"x"), condition)
         });
         self.wal.wake_flusher();
@@ -172,7 +185,7 @@ async fn unknown(handled: Handled) -> String {
 async fn a_write_that_fell_back_while_it_was_decided_is_unknown() {
     let test = Test::new(CommitMode::Local, false);
     let handled =
-        test.committer.submit(Some(CommitMode::Received(1)), Instant::now(), |writer, condition| {
+        test.responder.submit(Some(CommitMode::Received(1)), Instant::now(), |writer, condition| {
             let decided = writer.compare_and_set(shard(), None, Bytes::from_static(b"x"), condition);
             test.wal.wake_flusher();
             while test.committer.visible().get() < decided.after {
@@ -187,9 +200,16 @@ async fn a_write_that_fell_back_while_it_was_decided_is_unknown() {
 fn a_long_deadline_does_not_postpone_the_fallback() {
     let test = Test::new(CommitMode::Local, false);
     let condition =
-        test.committer.condition(Some(CommitMode::Received(1)), Instant::now() + 1000 * FALLBACK_AFTER_MAX);
+        test.committer.condition(CommitMode::Received(1), Instant::now() + 1000 * FALLBACK_AFTER_MAX);
     let (from, _) = condition.unwrap().fallback.unwrap();
     assert!(from <= Instant::now() + FALLBACK_AFTER_MAX);
+}
+
+#[test]
+#[should_panic(expected = "stamped ≤ flushed does not hold")]
+fn w3_a_batch_beyond_the_flushed_log_is_never_applied() {
+    let test = Test::new(CommitMode::Local, false);
+    test.committer.commit_batch(Vec::new(), test.wal.appended().advance(8));
 }
 
 /// During writes, an observer samples the steps of W3 from last to first. No step may be ahead of an earlier one.
@@ -410,7 +430,7 @@ async fn a_truncate_that_removes_nothing_waits_for_no_ro() {
     let lsn = committed(test.write(None, None, LONG).await).await;
     ro.replica.set_word(progress::APPLIED, lsn.get());
     let handled =
-        test.committer.submit(Some(CommitMode::Applied(1)), Instant::now() + LONG, |writer, condition| {
+        test.responder.submit(Some(CommitMode::Applied(1)), Instant::now() + LONG, |writer, condition| {
             writer.truncate(shard(), Seqno::ZERO, condition)
         });
     assert!(matches!(handled, Handled::Now(Reply::Truncated { removed: 0, .. })));
@@ -458,7 +478,7 @@ async fn state_dependent_replies_need_the_quorum_lease() {
             Reply::Error(Error::UnknownShard),
         ];
         for (decide, expected) in decide.into_iter().zip(expected) {
-            let handled = response(test.committer.submit(None, Instant::now() + LONG, decide)).await;
+            let handled = response(test.responder.submit(None, Instant::now() + LONG, decide)).await;
             let behind = matches!(handled, Reply::Error(Error::ReplicaBehind { .. }));
             assert!(if is_refused { behind } else { handled == expected }, "{default} {handled:?}");
         }
@@ -466,7 +486,7 @@ async fn state_dependent_replies_need_the_quorum_lease() {
         let too_long = |writer: &Writer, condition| {
             writer.compare_and_set(shard(), None, vec![0; 1001].into(), condition)
         };
-        let handled = response(test.committer.submit(None, Instant::now() + LONG, too_long)).await;
+        let handled = response(test.responder.submit(None, Instant::now() + LONG, too_long)).await;
         assert!(matches!(handled, Reply::Error(Error::InvalidArgument(_))), "{handled:?}");
         // A mismatch that first waits for an uncommitted write.
         let wrote = test.write(Some(0), None, LONG).await;

@@ -40,7 +40,7 @@ impl Writer {
     #[inline]
     pub(super) fn once(&self, submission: Submission, decide: impl FnOnce(&mut State) -> Decided) -> Decided {
         let mut state = self.state.lock();
-        if state.refuses {
+        if !self.accepts_writes() {
             return Decided::not_writable();
         }
         if let Some(decided) = submission.id.as_ref().and_then(|id| self.recognize(&mut state, id)) {

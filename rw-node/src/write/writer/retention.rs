@@ -88,7 +88,7 @@ impl Writer {
         condition: CommitCondition,
     ) -> Decided {
         let mut state = self.state.lock();
-        if state.refuses {
+        if !self.accepts_writes() {
             return Decided::not_writable();
         }
         if let Some(conflict) = state.policy_conflict(version) {

@@ -30,9 +30,9 @@ fn m2_a_demand_during_a_commit_gets_that_commit() {
         committer: committer.clone(),
         members: test.members(),
         heartbeat: 10 * LONG,
-        stop: Stop::default(),
+        authority: authority(committer, None),
+        replicas: committer.replicas.clone(),
         closing: Stop::default(),
-        fence: None,
         is_embedded: true,
         _access: None,
     };

@@ -1,0 +1,215 @@
+//! Decides whether this RW may answer (E3).
+//!
+//! [`headwater_failover::authority`] has the table of what each act needs. This module evaluates its conditions, and words
+//! the errors. The callers choose the moment:
+//!
+//! | Check | Moment | Otherwise |
+//! | --- | --- | --- |
+//! | [`Authority::may_read`] | After the lookup | A thread that pauses in between could read a stale state. |
+//! | [`Authority::may_append`] | Before the append | The write would commit, and be readable. |
+//! | [`Authority::may_acknowledge`] | After the commit | A lease could end while the write waits. |
+//! | [`Authority::may_renew`] | After the clock was read | The renewed lease could outlast the RW's own. |
+//!
+//! A thread that stalls after a check still sends what was true at some moment between the request and the response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_failover::authority::{Act, Condition, FencedBy};
+use headwater_node::{Reply, Stop};
+use headwater_protocol::commit::{Effect, Outcome};
+use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
+
+use crate::lease::leader::Fence;
+use crate::lease::quorum::QuorumLease;
+use crate::write::commit::Committer;
+use crate::write::condition::ros;
+use crate::write::writer::{Basis, Writer};
+
+/// The conditions under which one epoch's RW answers.
+pub(crate) struct Authority {
+    committer: Arc<Committer>,
+    writer: Arc<Writer>,
+    quorum_lease: QuorumLease,
+    /// `None` without etcd.
+    leader_lease: Option<Arc<Fence>>,
+    /// Whether voters may replace this RW without any fence but the quorum lease (F25).
+    permits_elections: bool,
+    /// Ends the epoch.
+    stop: Stop,
+}
+
+impl Authority {
+    pub(crate) fn new(
+        committer: Arc<Committer>,
+        writer: Arc<Writer>,
+        quorum_lease: QuorumLease,
+        leader_lease: Option<Arc<Fence>>,
+        permits_elections: bool,
+        stop: Stop,
+    ) -> Authority {
+        Authority { committer, writer, quorum_lease, leader_lease, permits_elections, stop }
+    }
+
+    /// `age` is how stale the answer may be.
+    #[inline]
+    fn check(&self, act: Act, age: Duration) -> Result<(), Condition> {
+        act.check(|condition| match condition {
+            Condition::Running => !self.stop.is_stopped(),
+            Condition::AcceptsWrites => self.writer.accepts_writes(),
+            Condition::LogConfirmed => self.committer.is_confirmed(),
+            Condition::QuorumLease => self.quorum_lease.holds(age),
+            Condition::LeaderLease => self.leader_lease.as_ref().is_none_or(|lease| lease.holds()),
+        })
+    }
+
+    /// Whether the state that was read before this call may be served at `consistency`.
+    #[inline]
+    pub(crate) fn may_read(&self, consistency: Consistency) -> Result<(), Error> {
+        let checked = match consistency {
+            Consistency::Strong => self.check(Act::ReadLatest, Duration::ZERO),
+            Consistency::Bounded(age) => self.check(Act::ReadLatest, age),
+            Consistency::AtLeast(_) | Consistency::Eventual => self.check(Act::ReadCommitted, Duration::ZERO),
+        };
+        checked.map_err(|unmet| match unmet {
+            Condition::Running => Error::Stopping,
+            _ => self.behind(unmet),
+        })
+    }
+
+    /// Whether a write in `mode` may enter the log. The writer checks again under its lock that it accepts writes.
+    #[inline]
+    pub(crate) fn may_append(&self, mode: CommitMode) -> Result<(), Error> {
+        self.check(Act::Append(self.fence_of(mode)), Duration::ZERO).map_err(|unmet| match unmet {
+            Condition::QuorumLease => self.behind(unmet),
+            _ => not_writable(),
+        })
+    }
+
+    /// Whether the reply to a write in `mode` may be sent, now that its `basis` has committed.
+    #[inline]
+    pub(crate) fn may_acknowledge(&self, basis: Basis, mode: CommitMode) -> Result<(), Condition> {
+        let act = match basis {
+            Basis::Record => Act::Acknowledge(self.fence_of(mode)),
+            Basis::State | Basis::Receipt | Basis::Repetition => Act::ReportState,
+            Basis::Request => Act::Reject,
+        };
+        self.check(act, Duration::ZERO)
+    }
+
+    /// Returns `reply` if it [may be sent](Authority::may_acknowledge), and otherwise the error that replaces it.
+    #[inline]
+    pub(crate) fn vouch_for(&self, reply: Reply, basis: Basis, mode: CommitMode) -> Reply {
+        match self.may_acknowledge(basis, mode) {
+            Ok(()) => reply,
+            Err(unmet) => self.withhold(reply, basis, unmet).into(),
+        }
+    }
+
+    /// The lease clock value from which a replica's epoch lease may run, if this RW may renew it. `now_us` was read before
+    /// this call, and the renewal is sent with the commit LSN `committed`.
+    pub(crate) fn may_renew(&self, now_us: u64, committed: Lsn) -> Option<u64> {
+        // The replica's lease must not outlast either of the RW's, so it starts with the earlier one.
+        let mut as_of_us = now_us;
+        let mut limit_to = |start_us: u64| {
+            as_of_us = as_of_us.min(start_us);
+            start_us > 0
+        };
+        let checked = Act::Renew.check(|condition| match condition {
+            Condition::Running => !self.stop.is_stopped(),
+            Condition::AcceptsWrites => self.writer.accepts_writes(),
+            // A commit LSN that does not cover the recovered log proves no freshness.
+            Condition::LogConfirmed => self.committer.covers_recovered_log(committed),
+            Condition::QuorumLease => limit_to(self.quorum_lease.as_of_us()),
+            Condition::LeaderLease => {
+                self.leader_lease.as_ref().is_none_or(|lease| limit_to(lease.as_of_us(now_us)))
+            }
+        });
+        checked.ok().map(|()| as_of_us)
+    }
+
+    /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.
+    pub(crate) fn may_start_epoch(&self) -> bool {
+        self.leader_lease.as_ref().is_none_or(|lease| lease.has_key())
+    }
+
+    /// For monitoring only.
+    pub(crate) fn is_quorum_lease_expired(&self) -> bool {
+        self.quorum_lease.is_expired()
+    }
+
+    /// Rejects every later write. Those in flight still commit.
+    pub(crate) fn refuse_writes(&self) {
+        self.writer.refuse();
+    }
+
+    /// Also gives up on the writes in flight, whose outcome is then unknown.
+    pub(crate) fn abandon_writes(&self) {
+        self.refuse_writes();
+        self.committer.abort_waits();
+    }
+
+    /// Ends the epoch without waiting for the writes in flight.
+    pub(crate) fn step_down(&self) {
+        self.abandon_writes();
+        self.stop.stop();
+    }
+
+    #[inline]
+    fn fence_of(&self, mode: CommitMode) -> FencedBy {
+        FencedBy::of(mode.replicas(), self.committer.default_mode().replicas(), self.permits_elections)
+    }
+
+    fn explain(&self, unmet: Condition) -> String {
+        match unmet {
+            Condition::Running | Condition::AcceptsWrites => "this RW is stepping down".into(),
+            Condition::LogConfirmed => {
+                let needed = ros(self.committer.default_mode().replicas());
+                format!("this RW has just started, and needs {needed} to confirm its log")
+            }
+            Condition::QuorumLease => self.quorum_lease.describe_expiry(),
+            Condition::LeaderLease => "this node lost its etcd leader lease".into(),
+        }
+    }
+
+    #[cold]
+    fn behind(&self, unmet: Condition) -> Error {
+        Error::ReplicaBehind { applied: self.committer.visible().get(), why: self.explain(unmet) }
+    }
+
+    /// The outcome is unknown wherever the request is in this log, because the next RW's log may or may not contain it.
+    #[cold]
+    fn withhold(&self, reply: Reply, basis: Basis, unmet: Condition) -> Error {
+        let why = self.explain(unmet);
+        if unmet == Condition::QuorumLease {
+            return match basis {
+                Basis::Record => Error::Unknown(format!("the write is in this RW's log, but {why}")),
+                Basis::Repetition => {
+                    Error::Unknown(format!("an earlier attempt is in this RW's log, but {why}"))
+                }
+                Basis::State | Basis::Receipt | Basis::Request => self.behind(unmet),
+            };
+        }
+        let unknown = |lsn: Lsn| Error::Unknown(format!("the write is in the log at LSN {lsn}, but {why}"));
+        match reply {
+            Reply::Committed { lsn, .. } | Reply::Truncated { lsn, .. } => unknown(lsn),
+            Reply::Commit(Outcome::Committed { lsn, effects })
+                if effects.iter().any(|effect| *effect != Effect::Removed(0)) =>
+            {
+                unknown(lsn)
+            }
+            Reply::Recorded { .. } => Error::Unknown(format!("the write's receipt is in the log, but {why}")),
+            Reply::Error(
+                error @ (Error::Unknown(_)
+                | Error::IdExpired
+                | Error::ReplicaBehind { .. }
+                | Error::HistoryUnreadable { .. }),
+            ) => error,
+            _ => not_writable(),
+        }
+    }
+}
+
+fn not_writable() -> Error {
+    Error::NotWritable { rw: String::new() }
+}
