@@ -6,7 +6,7 @@ use headwater_protocol::annotations::WriteLoss;
 use headwater_protocol::order::Order;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::{NodeStatus, Role};
-use headwater_protocol::{CommitMode, Error};
+use headwater_protocol::{CommitChoice, CommitMode, Error};
 use tokio::time::{Instant, sleep};
 
 use crate::{Client, ClientError, operation};
@@ -15,36 +15,87 @@ use crate::{Client, ClientError, operation};
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A cluster's default commit mode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClusterCommitMode {
+    /// The mode in effect.
+    pub mode: CommitMode,
+    /// Whether it follows the number of voters.
+    pub is_auto: bool,
+    /// The mode before the call.
+    pub previous: CommitMode,
+}
+
+impl ClusterCommitMode {
+    fn of(rw: &NodeStatus) -> ClusterCommitMode {
+        let mode = rw.commit.unwrap_or_default();
+        ClusterCommitMode { mode, is_auto: rw.failover.annotations.commit_auto == Some(true), previous: mode }
+    }
+}
+
 impl Client {
     /// The cluster's default commit mode.
     pub async fn cluster_commit_mode(&self) -> Result<CommitMode, ClientError> {
-        Ok(self.rw_report().await?.1.commit.unwrap_or_default())
+        Ok(self.describe_cluster_commit_mode().await?.mode)
     }
 
     /// Changes the cluster's default commit mode, and returns the previous one. From then on, the nodes' `commit` settings
     /// do not apply. It needs the role `admin`, and is safe to repeat.
     ///
-    /// Writes and strong reads pause for about 1.25 leases. Any mode but `local` is refused while a member is absent.
+    /// Writes and strong reads pause for about 1.25 leases. Any mode but `local` is refused while a member is absent, and
+    /// `local` while the absent ones could elect an RW.
     pub async fn set_cluster_commit_mode(&self, mode: CommitMode) -> Result<CommitMode, ClientError> {
-        let mode = mode.checked().map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
+        Ok(self.choose_cluster_commit_mode(CommitChoice::Fixed(mode), false).await?.previous)
+    }
+
+    /// Like [`Client::set_cluster_commit_mode`], but can also let the mode follow the voters again.
+    ///
+    /// With `force`, `local` is accepted although the absent members could elect an RW. If they do, writes are lost.
+    pub async fn choose_cluster_commit_mode(
+        &self,
+        choice: CommitChoice,
+        force: bool,
+    ) -> Result<ClusterCommitMode, ClientError> {
+        if let Some(mode) = choice.fixed() {
+            mode.checked().map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
+        }
         let (address, before) = self.rw_report().await?;
-        self.administer(&address, &Order::SetCommitMode { mode }).await?;
+        self.administer(&address, &Order::SetCommitMode { mode: choice, force }).await?;
+        let has_choice = |rw: &NodeStatus| {
+            let commit = ClusterCommitMode::of(rw);
+            choice.fixed().map_or(commit.is_auto, |mode| !commit.is_auto && commit.mode == mode)
+        };
+        let rw = self.until_reconfigured(&before, has_choice, is_established).await?;
+        Ok(ClusterCommitMode { previous: before.commit.unwrap_or_default(), ..ClusterCommitMode::of(&rw) })
+    }
+
+    /// The cluster's default commit mode, and whether it follows the voters.
+    pub async fn describe_cluster_commit_mode(&self) -> Result<ClusterCommitMode, ClientError> {
+        Ok(ClusterCommitMode::of(&self.rw_report().await?.1))
+    }
+
+    /// Waits for the result of a command that may end the epoch of the RW `before`. Returns the RW's status once it
+    /// `has_change`, and that `is_complete` among the responding nodes.
+    pub(crate) async fn until_reconfigured(
+        &self,
+        before: &NodeStatus,
+        has_change: impl Fn(&NodeStatus) -> bool,
+        is_complete: impl Fn(&NodeStatus, &[NodeStatus]) -> bool,
+    ) -> Result<NodeStatus, ClientError> {
         let unknown =
             |why: &str| Error::Unknown(format!("{why}; check `headwater status`, and repeat the command"));
         let expires = self.expiry().max(Instant::now() + CHANGE_TIMEOUT);
         while Instant::now() < expires {
             let nodes = Vec::from_iter(self.status().await.into_iter().filter_map(|(_, report)| report.ok()));
             match nodes.iter().filter(|node| node.role == Role::Rw).max_by_key(|rw| rw.epoch) {
-                Some(rw) if rw.commit == Some(mode) && is_established(rw, &nodes) => {
-                    return Ok(before.commit.unwrap_or_default());
-                }
-                Some(rw) if rw.commit != Some(mode) && rw.epoch > before.epoch => {
+                Some(rw) if has_change(rw) && is_complete(rw, &nodes) => return Ok(rw.clone()),
+                Some(rw) if !has_change(rw) && rw.epoch > before.epoch => {
                     return Err(unknown("a failover or a restart interrupted the change").into());
                 }
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
-        Err(unknown("not all members have the new commit mode yet").into())
+        Err(unknown("not all members have the change yet").into())
     }
 
     /// Ends the problem `writes-lost`, and returns the losses that it reported. It needs the role `admin`.

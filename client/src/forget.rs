@@ -1,5 +1,7 @@
 //! Member removal.
 
+use std::slice;
+
 use headwater_protocol::order::Order;
 use headwater_protocol::status::{NodeStatus, Role};
 use tokio::time::{Instant, timeout_at};
@@ -11,14 +13,28 @@ impl Client {
     /// The node must not rejoin with its old data.
     ///
     /// Refused while the node is attached, and until a commit quorum of other ROs has the complete log: it may hold
-    /// writes that they lack.
+    /// writes that they lack. With the commit mode `auto`, the last other voter can be removed if it refuses connections.
     pub async fn forget(&self, node: &str) -> Result<(), ClientError> {
+        self.remove_member(node, false).await
+    }
+
+    /// Like [`Client::forget`], but also if too few ROs are attached, or the last other voter may be alive. **The absent
+    /// members must be down.** Any writes that they have acknowledged under another RW are lost.
+    pub async fn force_forget(&self, node: &str) -> Result<(), ClientError> {
+        self.remove_member(node, true).await
+    }
+
+    async fn remove_member(&self, node: &str, force: bool) -> Result<(), ClientError> {
         let expires = self.expiry();
-        let (address, status) = self.rw_report().await?;
-        let advertised = timeout_at(expires, member_address::advertised(node, &[status])).await;
+        let (address, before) = self.rw_report().await?;
+        let advertised =
+            timeout_at(expires, member_address::advertised(node, slice::from_ref(&before))).await;
         let node = advertised.ok().flatten().unwrap_or_else(|| node.to_owned());
+        let id = before.members.nodes.iter().find(|member| member.is_named(&node)).map(|member| member.node);
         let left = expires.saturating_duration_since(Instant::now());
-        self.command(&address, &Order::Forget { node }, left).await.map(drop)
+        self.command(&address, &Order::Forget { node, force }, left).await?;
+        let is_removed = |rw: &NodeStatus| rw.members.nodes.iter().all(|member| Some(member.node) != id);
+        self.until_reconfigured(&before, is_removed, |_, _| true).await.map(drop)
     }
 
     /// The address and status of the RW with the latest epoch.

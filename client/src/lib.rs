@@ -75,6 +75,7 @@ pub use client::producer::{Appended, RECEIPTS_KEPT};
 pub use client::retention::Retention;
 pub use confirm_clock::ClockConfirmation;
 pub use connection::Connection;
+pub use durability::ClusterCommitMode;
 pub use error::ClientError;
 pub use feed::{Feed, FeedError};
 pub use headwater_protocol::annotations::WriteLoss;
@@ -84,7 +85,7 @@ pub use headwater_protocol::feed::{
 };
 pub use headwater_protocol::retention::RetentionPolicy;
 pub use headwater_protocol::{
-    CommitMode, Consistency, Entry, EntryMeta, ErrorKind, Lsn, Seqno, ShardInfo, ShardName,
+    CommitChoice, CommitMode, Consistency, Entry, EntryMeta, ErrorKind, Lsn, Seqno, ShardInfo, ShardName,
 };
 pub use headwater_security::Identity;
 pub use operation::meta::WithMeta;
@@ -93,7 +94,7 @@ pub use operation::{Cas, Head, Scan, Shards, Truncated};
 pub use options::{Options, ReadFrom};
 pub use prefix_watch::{Gap, PrefixCursor, PrefixEvent, PrefixWatch, PrefixWatchError};
 #[doc(hidden)]
-pub use promotion::{ControlPlane, run_promotion};
+pub use promotion::{ControlPlane, check_down, run_promotion};
 pub use promotion::{Promoted, Promotion, PromotionError};
 pub use snapshot::{Snapshot, SnapshotReader};
 pub use view::{HeadMap, StateError, View, ViewError, ViewGuard, ViewState};

@@ -2,6 +2,7 @@
 
 mod command;
 mod control_plane;
+mod down;
 mod error;
 mod report;
 mod steps;
@@ -12,6 +13,7 @@ use headwater_protocol::Epoch;
 use crate::{Client, ClientError, member_address, no_route};
 pub use command::run_promotion;
 pub use control_plane::ControlPlane;
+pub use down::check_down;
 pub use error::PromotionError;
 pub use report::Promoted;
 

@@ -14,10 +14,7 @@ x-node: &node
     HEADWATER_ANONYMOUS: "on"
     # A node with an empty volume joins these instead of bootstrapping a second cluster.
     HEADWATER_PEERS: "rw:7600,ro-1:7600,ro-2:7600"
-    HEADWATER_ELECTION_TIMEOUT: "1s"
     HEADWATER_ETCD: "etcd:2379"
-    # An acknowledged write is on two volumes, so a failover keeps it.
-    HEADWATER_COMMIT: "flushed 1"
     HEADWATER_HTTP_API: "on"
     # The nodes share this volume. It allows a restore to an earlier time, but is lost with this host.
     HEADWATER_ARCHIVE: "/var/backups/headwater"

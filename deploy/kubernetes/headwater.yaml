@@ -51,9 +51,6 @@ data:
     data_dir = "/var/lib/headwater"
     secret_file = "/run/headwater/secret"
     users = "/run/headwater/users.toml"
-    # An acknowledged write is on two volumes, so a failover keeps it.
-    commit = "flushed 1"
-    election_timeout = "1s"
     http_api = "on"
     etcd = "headwater-etcd-0.headwater-etcd:2379,headwater-etcd-1.headwater-etcd:2379,headwater-etcd-2.headwater-etcd:2379"
 ---

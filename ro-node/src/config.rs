@@ -15,13 +15,13 @@ declare_settings! {
             placeholder: "auto|shm|verbs|tcp",
             help: "Replication transport of an RO; auto prefers shared memory, then RDMA verbs, then TCP",
         },
-        voter: Switch {
+        pub voter: Switch {
             default: Switch::On,
             parse: "de::keyword",
             section: (Failover, 10),
             placeholder: "on|off",
             help: "Whether an RO with a data directory is a member, which counts toward quorums and can \
-                   become the RW\n\n\
+                   become the RW [default: on; off for an ro-node without a fixed `listen` port]\n\n\
                    With off, it only serves reads, and can be added and removed freely. A member that \
                    restarts with off is removed once the other ROs meet the commit mode.",
         },
@@ -50,7 +50,7 @@ declare_settings! {
         },
     }
     other_fields {
-        /// The node's setting `commit`, if it has one. The RO only reports it (F21).
+        /// The node's setting `commit`, if it names a mode. The RO only reports it (F21).
         #[serde(skip)]
         pub commit_setting: Option<CommitMode> = None,
     }

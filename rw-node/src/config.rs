@@ -7,13 +7,14 @@ use headwater_node::config::{
     ConfigError, Settings, Switch, declare_settings, duration_or_off, off_or_within, require, show_duration,
     show_duration_or_off, within,
 };
-use headwater_protocol::CommitMode;
 use headwater_protocol::election::ElectionMethod;
 use headwater_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_MAX_DEFAULT, SEGMENT_BYTES};
 use headwater_protocol::replication::{LEASE, RING_BYTES};
+use headwater_protocol::{CommitChoice, CommitMode};
 use headwater_settings::de;
 use headwater_timestamp::Layout;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 /// The ring holds at least this many entries of the largest size, so that one never fills it.
 pub(crate) const RING_ENTRIES_MIN: u64 = 4;
@@ -44,11 +45,13 @@ declare_settings! {
                    nothing\n\n\
                    From 10ms to 24h.",
         },
-        pub(crate) commit: CommitMode {
-            default: CommitMode::Local,
+        pub commit: CommitChoice {
+            default: CommitChoice::Auto,
             section: (Commits, 10),
             placeholder: "MODE",
-            help: "Default commit mode: local, or received:N, flushed:N or applied:N to wait for N ROs\n\n\
+            help: "Default commit mode: auto, local, or received:N, flushed:N or applied:N to wait for N ROs\n\n\
+                   auto follows the number of voters, so that no failover loses a write: local for one, \
+                   flushed:1 for two to four, and flushed:2 for five.\n\n\
                    It is the mode of a new cluster. A node without this setting keeps the cluster's mode \
                    when it becomes the RW. Change the mode with `headwater commit-mode`, which overrides \
                    this setting from then on.",
@@ -153,12 +156,27 @@ declare_settings! {
         },
     }
     other_fields {
-        /// Whether `commit` overrides the settings of later RWs.
+        /// What the epoch starts with, in place of `commit`.
         #[serde(skip)]
-        pub(crate) commit_pinned: bool = false,
-        /// On a node that has `election_timeout`: the method by which the RW permits elections (F25).
+        pub(crate) plan: EpochPlan = EpochPlan::default(),
+        /// Unless `election_timeout` is off: the method by which the RW permits elections (F25).
         #[serde(skip)]
         pub election_method: Option<ElectionMethod> = None,
+    }
+}
+
+/// The commit mode and the members with which an epoch starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct EpochPlan {
+    /// Its default commit mode.
+    pub commit: EpochMode,
+    /// A stored member that it leaves out (F28).
+    pub without: Option<Uuid>,
+}
+
+impl From<EpochMode> for EpochPlan {
+    fn from(commit: EpochMode) -> EpochPlan {
+        EpochPlan { commit, without: None }
     }
 }
 
@@ -188,14 +206,14 @@ impl Config {
         self.entry_bytes_max.as_u64() as usize
     }
 
-    /// These settings, with the commit mode of a new epoch.
-    pub fn with_commit(&self, commit: EpochMode) -> Config {
-        Config { commit: commit.mode, commit_pinned: commit.pinned, ..self.clone() }
+    /// These settings, for the epoch that starts with `plan`.
+    pub fn for_epoch(&self, plan: EpochPlan) -> Config {
+        Config { plan, ..self.clone() }
     }
 
-    /// The default commit mode while this node is the RW.
-    pub fn commit(&self) -> CommitMode {
-        self.commit
+    /// The epoch's default commit mode.
+    pub(crate) fn mode(&self) -> CommitMode {
+        self.plan.commit.mode
     }
 
     /// How long an RO may serve strong reads without contact with this node.

@@ -101,13 +101,13 @@ use tracing::{Span, debug_span, error, info, warn};
 use uuid::Uuid;
 
 use crate::authority::Authority;
-pub use crate::config::Config;
 use crate::config::WhenShort;
+pub use crate::config::{Config, EpochPlan};
 pub use crate::final_state::FinalState;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::lease::quorum::QuorumLease;
-use crate::membership::members::Members;
+use crate::membership::members::{Members, QuorumChange};
 use crate::membership::{floor, reconciler};
 use crate::replication::attach::{self, Attacher, Handshakes, PendingLinks, SecondConnection, StandbyLinks};
 use crate::replication::embedded::Embedded;
@@ -162,8 +162,8 @@ pub enum EpochEnd {
     Stopped,
     /// The node has stepped down.
     SteppedDown {
-        /// The commit mode with which it continues as the RW, if an operator has requested a change (F21).
-        next_commit: Option<CommitMode>,
+        /// How it continues as the RW, if it has ended the epoch only to change the commit mode or the members (F21, F28).
+        next: Option<EpochPlan>,
         /// Its state; `None` if the log must be recovered.
         state: Option<FinalState>,
     },
@@ -187,10 +187,10 @@ pub fn serve_epoch(
     let is_bootstrap = initial.end.lsn == Lsn::ZERO;
     let path = open_write_path(host, config, initial, options)?;
     let WritePath { wal, writer, replicas, committer, .. } = &path;
-    let floor_key = key.clone().filter(|_| config.commit == CommitMode::Local);
+    let floor_key = key.clone().filter(|_| config.mode() == CommitMode::Local);
     // F22. This precedes `open_members`, which stores the mode, so a failure leaves the previous one in force.
     if !record_floor_or_pin_mode(host, &dir, wal, floor_key.as_deref())? {
-        return Ok(EpochEnd::SteppedDown { next_commit: None, state: None });
+        return Ok(EpochEnd::SteppedDown { next: None, state: None });
     }
     let members = open_members(host, config, wal, replicas)?;
     let storage = Storage::of(&log);
@@ -226,7 +226,7 @@ pub fn serve_epoch(
     let tasks = BackgroundTasks::spawn(host, &service, lost, floor_key.clone());
 
     host.serve(server, service.clone(), entry_bytes_max(config), &stop)?;
-    let next_commit = service.requested_commit();
+    let next = service.next_epoch();
     drop(service);
 
     // The close record must reach the disk and the ROs before the listeners close.
@@ -242,7 +242,7 @@ pub fn serve_epoch(
     detach_replicas(replicas, &attacher.closing, drained);
     drop(ship_threads);
     if let Some(key) = floor_key {
-        host.control().block_on(floor::record_end(&*key, wal, acknowledged, next_commit.is_none()));
+        host.control().block_on(floor::record_end(&*key, wal, acknowledged, next.is_none()));
     }
     close_listeners(&attacher, shm_thread, &socket);
     // Stop these after the ROs have detached, so that a slow read of a history file cannot delay a handover.
@@ -252,7 +252,7 @@ pub fn serve_epoch(
         return Ok(EpochEnd::Stopped);
     }
     let state = drained.then(|| FinalState::after(last, wal, &log)).flatten();
-    Ok(EpochEnd::SteppedDown { next_commit, state })
+    Ok(EpochEnd::SteppedDown { next, state })
 }
 
 fn entry_bytes_max(config: &Config) -> usize {
@@ -292,7 +292,7 @@ fn open_write_path(
     let embedded = Embedded::new(config.embedded_max.into(), config.embedded_read_leases == Switch::On);
     let replicas = Arc::new(Replicas::new(embedded));
     let settings = CommitSettings {
-        default: config.commit,
+        default: config.mode(),
         refuse_when_short: config.commit_when_short == WhenShort::Refuse,
         read_lease_us: config.read_lease_duration.as_micros() as u64,
     };
@@ -310,7 +310,7 @@ fn open_wal(
     options: &EpochOptions,
 ) -> Result<(Arc<Wal>, Appender, Arc<Region>), RwError> {
     let LogState { dir, identity, log, end, published } = &initial;
-    let unconfirmed = config.commit != CommitMode::Local && end.lsn > Lsn::ZERO;
+    let unconfirmed = config.mode() != CommitMode::Local && end.lsn > Lsn::ZERO;
     let options = EpochOptions { published: unconfirmed.then_some(*published), ..options.clone() };
     // The ring buffer must hold every record of the existing log, so that it can be shipped.
     let ring_bytes = config.ring_bytes.as_u64().max(identity.ring_bytes);
@@ -331,7 +331,7 @@ fn new_authority(
     stop: &Stop,
 ) -> Arc<Authority> {
     let lease = path.wal.history().current().map_or(Duration::ZERO, |epoch| epoch.lease());
-    let quorum_lease = QuorumLease::new(config.commit, path.replicas.clone(), lease, path.wal.recovered());
+    let quorum_lease = QuorumLease::new(config.mode(), path.replicas.clone(), lease, path.wal.recovered());
     Arc::new(Authority::new(
         path.committer.clone(),
         path.writer.clone(),
@@ -371,22 +371,27 @@ fn open_members(
     let name = host.common.name.clone();
     let address = host.address.clone();
     let own = Member { node: dir.node(), name, address, counts: false };
-    let needed = config.commit.replicas();
+    let needed = config.mode().replicas();
     let before = dir.commit()?;
-    let is_same_mode = before.is_some_and(|before| before.replicas() == needed);
+    let change = match config.plan.without {
+        Some(node) => QuorumChange::Without(node),
+        None if before.is_some_and(|before| before.replicas() == needed) => QuorumChange::None,
+        None => QuorumChange::Mode,
+    };
     let replicas = replicas.clone();
-    let mut members = Members::open(dir.clone(), own, wal.history(), replicas, needed.into(), is_same_mode)?;
-    members.recovered = position_word(config.commit).map(|word| (word, wal.recovered()));
-    let permit = grant_permit(config.election_method, wal.epoch(), config.commit);
+    let mut members = Members::open(dir.clone(), own, wal.history(), replicas, needed.into(), change)?;
+    members.recovered = position_word(config.mode()).map(|word| (word, wal.recovered()));
+    let permit = grant_permit(config.election_method, wal.epoch(), config.mode());
     let annotate = |annotations: &mut Annotations| {
-        annotations.commit_pinned |= config.commit_pinned;
+        annotations.commit_pinned |= config.plan.commit.pinned;
+        annotations.commit_auto = Some(config.plan.commit.is_auto);
         // An earlier permit stays, because members may still act on it. One of this epoch is from a rolled-back log.
         let earlier = annotations.election_permit.filter(|earlier| earlier.epoch < wal.epoch());
         annotations.election_permit = permit.or(earlier);
     };
     members.annotate(annotate).map_err(OpenError::from)?;
     // Persist the mode last. Otherwise a crash in between would hide a mode change from the next start.
-    dir.set_commit(config.commit).map_err(OpenError::from)?;
+    dir.set_commit(config.mode()).map_err(OpenError::from)?;
     Ok(Arc::new(members))
 }
 
@@ -456,7 +461,7 @@ fn welcome(host: &Host, config: &Config, wal: &Wal, shm_socket: Option<&Path>) -
         cluster: wal.cluster().to_owned(),
         cluster_id: wal.cluster_id(),
         members: List::default(),
-        commit: config.commit,
+        commit: config.mode(),
         history: wal.history().clone(),
         segment_bytes: wal.identity().segment_bytes,
         ring_bytes: wal.ring().bytes(),
@@ -581,7 +586,8 @@ fn new_service(
         timekeeper,
         producers: erasure::ProducerSearch::new(host.runtime.handle().clone()),
         handover: Mutex::default(),
-        next_commit: Default::default(),
+        commit: config.plan.commit,
+        next_epoch: Default::default(),
     })
 }
 

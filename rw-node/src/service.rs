@@ -9,6 +9,7 @@ mod writes;
 use std::sync::{Arc, OnceLock};
 
 use headwater_archive::Archiver;
+use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::quorum::Quorum;
 use headwater_node::{
     Counters, FeedSource, Handled, HeadRun, HealthProbe, Operation, Origin, Reply, Service, Stop, Timer,
@@ -19,7 +20,7 @@ use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::SILENT_LEASES;
 use headwater_protocol::replication::layers::Lineage;
 use headwater_protocol::status::{Doors, FailoverStatus, NodeStatus, Positions, Role, Tolerance};
-use headwater_protocol::{CommitMode, Consistency, Error, Lsn, Served};
+use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_security::{Identity, Wire};
 use headwater_shard_log::feed::WalSource;
 use headwater_shard_log::{AsyncLog, ShardLog};
@@ -29,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
 use crate::authority::Authority;
+use crate::config::EpochPlan;
 use crate::erasure::ProducerSearch;
 use crate::replication::attach::{Attacher, Stream};
 use crate::replication::replicas::Replicas;
@@ -71,8 +73,9 @@ pub(crate) struct Rw {
     pub(crate) producers: ProducerSearch,
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
-    /// The commit mode for which this RW is ending its epoch (F21).
-    pub(crate) next_commit: OnceLock<CommitMode>,
+    pub(crate) commit: EpochMode,
+    /// The change for which this RW is ending its epoch (F21, F28).
+    pub(crate) next_epoch: OnceLock<EpochPlan>,
 }
 
 impl Service for Rw {
@@ -177,10 +180,13 @@ impl FeedSource for Rw {
 }
 
 impl Rw {
-    fn tolerance(&self) -> Tolerance {
+    fn quorum(&self) -> Quorum {
+        Quorum::new(self.attacher.members.list(), Some(self.commit.mode))
+    }
+
+    pub(crate) fn tolerance(&self) -> Tolerance {
         let own = &self.attacher.welcome;
-        let quorum = Quorum::new(self.attacher.members.list(), Some(self.committer.default_mode()));
-        quorum.tolerance(|member| {
+        self.quorum().tolerance(|member| {
             member.node == own.node || self.replicas.responds(member.node, own.lease() * SILENT_LEASES)
         })
     }

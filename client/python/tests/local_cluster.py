@@ -34,6 +34,10 @@ class Cluster:
         self.nodes: list[str] = []
         self._directory = directory
         self._processes: list[subprocess.Popen[bytes]] = []
+        # The RW then changes only when a test says so, and any RO can take over although its port is not fixed.
+        for flag, value in [("--commit", "local"), ("--election-timeout", "off"), ("--voter", "on")]:
+            if flag not in flags:
+                flags += (flag, value)
         self._flags = flags
         self._rw = 0
         try:

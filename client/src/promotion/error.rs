@@ -12,7 +12,9 @@ pub enum PromotionError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// No node can be promoted.
-    #[error("no reachable RO keeps a log on disk, so none can be promoted")]
+    #[error(
+        "no reachable RO keeps a log on disk as a voter, so none can be promoted; a voter needs a data directory, and a fixed `listen` port or `voter = on`"
+    )]
     NoCandidate,
     /// A member has another protocol version, so it is alive and cannot be fenced.
     #[error(

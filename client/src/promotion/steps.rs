@@ -1,6 +1,5 @@
 //! The requests of one promotion attempt, in the order that `headwater_failover::promotion` prescribes.
 
-use std::io;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -10,12 +9,12 @@ use headwater_failover::promotion::{Choice, Mode, Promise, Refusal, Request};
 use headwater_failover::{NodeRole, NodeView, PromotionAttempt};
 use headwater_protocol::ErrorKind;
 use headwater_protocol::order::{Obeyed, Order};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::control_plane::ControlPlane;
+use super::down::check_down;
 use super::error::{Failure, PromotionError};
 use super::report::Promoted;
 use crate::ClientError;
@@ -28,8 +27,6 @@ const PERSIST_TIMEOUT: Duration = Duration::from_secs(30);
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two checks that a node with a pending command still responds.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a host name lookup may take. Each dead name server costs 5 s.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the RW may take to commit its pending writes.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an RW that has stepped down may take to ship its log, and to return as an RO.
@@ -66,7 +63,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
 
     pub(super) async fn run(mut self) -> Result<(Promoted, String), Failure> {
         // Fail early, before any node changes. Safety depends on the second check, in `appoint`, after the promises.
-        check_down(self.attempt.must_be_down(self.voters.iter())).await?;
+        check_all_down(self.attempt.must_be_down(self.voters.iter())).await?;
         self.step_down().await?;
         let (choice, rollback_cause) = match self.elect().await {
             Ok(elected) => elected,
@@ -195,7 +192,7 @@ impl<'c, 'a, P: ControlPlane> Steps<'c, 'a, P> {
     /// Chooses the candidate and sends it the promotion. Fails only if it certainly has not accepted.
     async fn appoint(&self) -> Result<Choice, Failure> {
         let suspects = self.attempt.must_be_down(self.promises.iter().map(|promise| &promise.node));
-        check_down(suspects).await?;
+        check_all_down(suspects).await?;
         let choice = self.attempt.choose(&self.promises).map_err(|refusal| self.explain(refusal))?;
         let (pledge, members) = (self.attempt.pledge(), choice.members.clone());
         let annotations = choice.annotations(pledge.epoch);
@@ -376,25 +373,12 @@ fn had_no_effect(error: &ClientError) -> bool {
     }
 }
 
-/// Fails unless every address refuses connections (F4). A node keeps its port open from before it serves until it
-/// exits, so a refusal shows that it is down.
-async fn check_down(addresses: Vec<String>) -> Result<(), Failure> {
+/// Fails unless every address refuses connections (F4).
+async fn check_all_down(addresses: Vec<String>) -> Result<(), Failure> {
     for address in addresses {
-        let why = match connect(&address).await {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => continue,
-            Err(error) => error.to_string(),
-            Ok(_) => "it accepts connections but does not respond".into(),
-        };
-        return Err(Failure::Transient(PromotionError::MayBeAlive { address, why }));
+        if let Err(why) = check_down(&address).await {
+            return Err(Failure::Transient(PromotionError::MayBeAlive { address, why }));
+        }
     }
     Ok(())
-}
-
-/// Looks the name up afresh: a refusal at a node's previous address proves nothing.
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    let timed_out = |step| io::Error::new(io::ErrorKind::TimedOut, format!("the {step} timed out"));
-    let found =
-        timeout(LOOKUP_TIMEOUT, lookup_host(address)).await.map_err(|_| timed_out("name lookup"))??;
-    let found = Vec::from_iter(found);
-    timeout(RESPONSE_TIMEOUT, TcpStream::connect(&found[..])).await.map_err(|_| timed_out("connection"))?
 }

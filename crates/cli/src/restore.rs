@@ -159,8 +159,12 @@ pub(crate) async fn run(out: Output, args: RestoreArgs) -> Result<Exit, Failure>
 /// The new cluster's commit mode, and how its RW can serve without ROs.
 fn describe_mode(commit: Option<StoredMode>) -> String {
     let Some(StoredMode { mode, pinned, .. }) = commit else {
-        return "The original's commit mode is unknown: add it with --commit, or the mode is local.".into();
+        return "The original's commit mode is unknown: add it with --commit, or the mode is auto.".into();
     };
+    if commit == Some(StoredMode::AUTO) {
+        return "The commit mode is auto, unless the `commit` setting differs. The node serves alone, unless `peers` names others."
+            .into();
+    }
     let setting =
         if pinned { "whatever the `commit` setting" } else { "unless the `commit` setting differs" };
     let text = format!("The commit mode is {mode}, {setting}.");

@@ -222,7 +222,7 @@ impl Report {
 fn tolerance(rw: &NodeStatus) -> Option<String> {
     let Tolerance { writes, failover, .. } = rw.tolerance.as_ref().filter(|_| rw.members.nodes.len() > 1)?;
     let mut line = format!("further failures tolerated: {writes} for writes, {failover} for a failover");
-    if rw.commit == Some(CommitMode::Local) {
+    if rw.commit == Some(CommitMode::Local) && rw.failover.annotations.commit_auto != Some(true) {
         line += "; with `local`, losing the RW can lose writes";
     }
     if let Some(etcd) = rw.health.etcd_members.as_ref() {

@@ -1,33 +1,74 @@
-//! The default commit mode belongs to the cluster (F21).
+//! The default commit mode belongs to the cluster (F21), and follows its voters unless an operator has chosen one (F28).
 //!
 //! It is fixed for an epoch. Every node stores its RW's mode, and continues with that one if it is promoted.
 
-use headwater_protocol::CommitMode;
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::formats::EPOCH_IDS;
 use headwater_protocol::replication::{MemberList, Members};
+use headwater_protocol::{COMMIT_REPLICAS_MAX, CommitChoice, CommitMode};
 use thiserror::Error;
 
 use crate::NodeView;
 
-/// The default commit mode of a new epoch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// F28. The mode of `auto` for this many voters, including the RW.
+///
+/// From three voters on, *k* is the most that leaves a commit quorum after *k* failures. Replacing one of three or five
+/// voters thus never changes it.
+pub fn auto_mode(voters: usize) -> CommitMode {
+    if voters <= 1 {
+        return CommitMode::Local;
+    }
+    let replicas = ((voters - 1) / 2).clamp(1, COMMIT_REPLICAS_MAX.into());
+    CommitMode::Flushed(replicas as u8)
+}
+
+/// The default commit mode of an epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct EpochMode {
     /// The mode.
     pub mode: CommitMode,
-    /// From this epoch on, only a command changes it.
+    /// From this epoch on, the nodes' settings do not apply.
     pub pinned: bool,
+    /// Whether the RW adapts the mode to the number of voters.
+    pub is_auto: bool,
 }
 
 impl EpochMode {
-    /// The mode of a node that has `stored` the cluster's, and has the `setting`.
-    pub fn of(stored: Option<CommitMode>, pinned: bool, setting: Option<CommitMode>) -> EpochMode {
-        let mode = if pinned { stored.or(setting) } else { setting.or(stored) };
-        EpochMode { mode: mode.unwrap_or_default(), pinned }
+    /// What `choice` means for this many voters.
+    pub fn chosen(choice: CommitChoice, voters: usize) -> EpochMode {
+        let mode = choice.fixed().unwrap_or(auto_mode(voters));
+        EpochMode { mode, pinned: false, is_auto: choice == CommitChoice::Auto }
     }
 
-    /// A mode that overrides the settings.
-    pub fn pinned(mode: CommitMode) -> EpochMode {
-        EpochMode { mode, pinned: true }
+    /// The `mode` that a node has stored beside a member list with these `annotations`.
+    pub fn stored(mode: CommitMode, annotations: &Annotations) -> EpochMode {
+        EpochMode { mode, pinned: annotations.commit_pinned, is_auto: annotations.is_auto(mode) }
+    }
+
+    /// The same mode, overriding the settings.
+    pub fn pin(self) -> EpochMode {
+        EpochMode { pinned: true, ..self }
+    }
+
+    /// The choice that it results from.
+    pub fn choice(self) -> CommitChoice {
+        if self.is_auto { CommitChoice::Auto } else { CommitChoice::Fixed(self.mode) }
+    }
+
+    /// The mode with which a node that has stored this one starts an epoch, given its `setting`.
+    pub fn with_setting(self, setting: Option<CommitChoice>, voters: usize) -> EpochMode {
+        match setting {
+            Some(choice) if !self.pinned && choice != self.choice() => EpochMode::chosen(choice, voters),
+            _ => self,
+        }
+    }
+
+    /// F28. The mode to which the RW changes once all `voters` have caught up.
+    ///
+    /// That is never `local`. A cluster whose `peers` have yet to join has one voter too, and must wait for them.
+    pub fn due_change(self, voters: usize) -> Option<EpochMode> {
+        let mode = auto_mode(voters);
+        (self.is_auto && voters > 1 && mode != self.mode).then_some(EpochMode { mode, ..self })
     }
 
     /// Whether it gives up any guarantee of `stored`.
@@ -39,17 +80,17 @@ impl EpochMode {
 
     /// A promoted node weakens the mode only if the `others`, the members except the previous RW, have the
     /// same setting. Otherwise it pins the `stored` mode, so that its next restart does not weaken it either.
-    pub fn after_promotion(self, stored: CommitMode, others: &[NodeView]) -> EpochMode {
+    pub fn after_promotion(self, stored: EpochMode, others: &[NodeView]) -> EpochMode {
         let agrees = |node: &NodeView| node.log.commit_setting == Some(self.mode);
-        if self.weakens(stored) && !others.iter().all(agrees) { EpochMode::pinned(stored) } else { self }
+        if self.weakens(stored.mode) && !others.iter().all(agrees) { stored.pin() } else { self }
     }
 }
 
-/// What a missing setting means on a node that has stored `list`. Before version 0.1.2 it meant `local`, and so it does
-/// until a member is known to be upgraded: a directory of those versions must open as it did.
-pub fn implied_setting(list: &MemberList) -> Option<CommitMode> {
-    let newest = list.members.nodes.iter().map(|member| list.formats.of(member.node)).max()?;
-    (newest < EPOCH_IDS).then_some(CommitMode::Local)
+/// Whether `list` is from before version 0.1.2, and no member is known to be upgraded. Without a setting, those versions ignored
+/// the stored mode and served alone. Their directories must open as they did.
+pub fn predates_stored_mode(list: &MemberList) -> bool {
+    let newest = list.members.nodes.iter().map(|member| list.formats.of(member.node)).max();
+    newest.is_some_and(|newest| newest < EPOCH_IDS)
 }
 
 /// Why a change of the mode would stop all writes.

@@ -204,6 +204,7 @@ impl Elector {
                 | Refusal::InDoubt { .. }
                 | Refusal::Outdated { .. }
                 | Refusal::MayBeOutdated { .. }
+                | Refusal::MayLoseWrites(_)
                 | Refusal::NoMemberList
                 | Refusal::CopiedMemberList(_)
                 | Refusal::Lost(_)),

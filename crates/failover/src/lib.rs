@@ -12,9 +12,9 @@
 //! | [`follower`] | What an RO keeps at an attach, when it adopts a history, and what it reports in a promise. | E2, F12 |
 //! | [`promotion`] | The steps of one attempt, and its candidate. | F4 to F7 |
 //! | [`serving`] | Whether an RW steps down, or an RO discards its log. | F8, F9 |
-//! | [`membership`] | Which ROs may attach and count toward commits. | F3, F10 |
+//! | [`membership`] | Which ROs may attach and count toward commits; how one is removed. | F3, F10, F28 |
 //! | [`election`] | When a node starts a promotion by itself, or gives up its role. | F13 to F16, F25 to F27 |
-//! | [`commit_mode`] | The default commit mode of a new epoch, and when it may change. | F21 |
+//! | [`commit_mode`] | The default commit mode of a new epoch, and when it changes. | F21, F28 |
 //! | [`floor`] | When a `local` RW records in etcd that a member is outdated. | F22 |
 //! | `absence` | Which detached members an RW records as absent. | F17 |
 //! | `leaving` | What a member does that has restarted with `voter` off. | F20 |
@@ -45,7 +45,7 @@ pub use addresses::{StartingNode, addresses_to_ask, is_isolated, is_same_list};
 pub use drill::{DrillDetector, EtcdAccess};
 pub use election::abandoned::{AbandonedPromises, Remedy};
 pub use election::comeback::Comeback;
-pub use election::permit::{grant_permit, permitted_method, voters_may_elect};
+pub use election::permit::{grant_permit, permitted_method, voters_may_elect, withdraw_permit};
 pub use election::preemption::{Elections, finds_holder_serving};
 pub use election::voters::{Incumbent, VoterView, positions_of, stall_timeout};
 pub use leaving::{can_hand_over, can_promise, needs_successor};

@@ -1,7 +1,9 @@
-//! Which ROs may attach (F3) and count toward the commit quorum (F10).
+//! Which ROs may attach (F3) and count toward the commit quorum (F10), and how a member is removed (F28).
 
 use headwater_protocol::replication::{Member, Members};
 use uuid::Uuid;
+
+use crate::commit_mode::{EpochMode, auto_mode};
 
 /// Adds `member` to `nodes`, or updates its name and address. Returns whether the list changed.
 pub fn enroll(nodes: &mut Vec<Member>, member: Member) -> bool {
@@ -40,6 +42,33 @@ pub fn counted(list: &Members, rw: Uuid) -> impl Iterator<Item = Uuid> {
     let counted = list.nodes.iter().filter(|member| member.counts).map(|member| member.node);
     let rw_counts = counted.clone().any(|node| node == rw);
     counted.filter(move |_| rw_counts)
+}
+
+/// How the RW removes a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Removal {
+    /// In this epoch, once *k* other ROs have the whole log. The member may hold the only other copy of a write.
+    AfterCatchUp,
+    /// By starting an epoch without it, in this mode. No member then counts until the earlier writes meet that mode (F21).
+    InNextEpoch(EpochMode),
+    /// The same, but the RW then commits alone. Nothing would fence the member if it were promoted, so it must be down.
+    IfDown(EpochMode),
+}
+
+/// F28. How an RW in the mode `commit` removes one of its `members`, while this many other voters are `attached`.
+pub fn plan_removal(commit: EpochMode, members: usize, attached: usize, is_forced: bool) -> Removal {
+    let remaining = members - 1;
+    let replicas = usize::from(commit.mode.replicas());
+    let next = if commit.is_auto { EpochMode { mode: auto_mode(remaining), ..commit } } else { commit };
+    if is_forced && attached < replicas {
+        Removal::InNextEpoch(next)
+    } else if !commit.is_auto || remaining > replicas {
+        Removal::AfterCatchUp
+    } else if next.mode.replicas() == 0 {
+        Removal::IfDown(next)
+    } else {
+        Removal::InNextEpoch(next)
+    }
 }
 
 /// The RW's response to a node that claims the id of an attached RO from another address.

@@ -85,6 +85,11 @@ impl Quorum {
         self.replicas().map_or(members, |k| members.min(k + 1))
     }
 
+    /// Whether this many members could elect an RW by themselves. They start an election only if that RW could commit.
+    pub fn could_elect(&self, members: usize) -> bool {
+        self.fences() && members >= self.size().max(self.commit_size())
+    }
+
     /// Whether a quorum's promises stop the previous RW from committing, even if it is alive.
     pub fn fences(&self) -> bool {
         self.replicas().is_some_and(|k| k > 0)

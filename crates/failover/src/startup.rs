@@ -1,6 +1,8 @@
 //! The role in which a node starts (F1 to F3).
 
+use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Epoch};
+use uuid::Uuid;
 
 use crate::quorum::Quorum;
 use crate::{NodeRole, NodeView};
@@ -45,6 +47,18 @@ pub fn needs_promotion(own: &NodeView) -> bool {
 /// `local` would waive the quorum that protects the later writes.
 pub fn distrusts_commit(doubt: Option<Epoch>, stored: Option<CommitMode>, configured: CommitMode) -> bool {
     doubt == Some(Epoch::MAX) && stored == Some(CommitMode::Local) && configured.replicas() > 0
+}
+
+/// F17. Whether a node is a copy of a cluster's only member. Unless that cluster has grown since, no other node can have
+/// more of its log.
+pub fn is_lone_copy(id: Uuid, doubt: Option<Epoch>, members: &Members) -> bool {
+    doubt == Some(Epoch::MAX) && matches!(&members.nodes[..], [only] if only.node == id)
+}
+
+/// F28. How many voters a new cluster expects: this node, and each of its `peers` that has not responded as a non-voter.
+pub fn expected_voters(peers: &[String], responses: &[NodeView]) -> usize {
+    let is_non_voter = |address: &str| responses.iter().any(|peer| peer.is_at(address) && !peer.keeps_log);
+    1 + peers.iter().filter(|address| !is_non_voter(address)).count()
 }
 
 /// Why the last RW must start as an RO.

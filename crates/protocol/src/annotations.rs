@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::election::ElectionPermit;
-use crate::{Epoch, Lsn};
+use crate::{CommitMode, Epoch, Lsn};
 
 /// Keeps a node's state within one block.
 const LOSSES_MAX: usize = 8;
@@ -14,6 +14,10 @@ const LOSSES_MAX: usize = 8;
 pub struct Annotations {
     /// The nodes' `commit` settings no longer change the commit mode (F21).
     pub commit_pinned: bool,
+    /// Whether the commit mode follows the voters (F28). Use [`Annotations::is_auto`], because an RW of release db3af3b2
+    /// or earlier has not recorded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_auto: Option<bool>,
     /// The losses that no operator has acknowledged, oldest first (F23).
     pub losses: Vec<WriteLoss>,
     /// The latest epoch whose loss an operator has acknowledged.
@@ -55,9 +59,16 @@ impl Annotations {
         *self == Annotations::default()
     }
 
-    /// Adds what `other` knows.
+    /// Whether the cluster's commit `mode` follows the voters. Without a record of that, a `local` that no command has pinned
+    /// was never chosen.
+    pub fn is_auto(&self, mode: CommitMode) -> bool {
+        self.commit_auto.unwrap_or(mode == CommitMode::Local && !self.commit_pinned)
+    }
+
+    /// Adds what `other` knows, whose list is at least as new.
     pub fn merge(&mut self, other: &Annotations) {
         self.commit_pinned |= other.commit_pinned;
+        self.commit_auto = other.commit_auto.or(self.commit_auto);
         let permits = self.election_permit.into_iter().chain(other.election_permit);
         self.election_permit = permits.max_by_key(|permit| permit.epoch);
         if other.acknowledged > self.acknowledged {

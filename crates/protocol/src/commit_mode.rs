@@ -24,6 +24,16 @@ pub enum CommitMode {
     Applied(u8),
 }
 
+/// How a cluster gets its default commit mode. Written `auto`, or as the mode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum CommitChoice {
+    /// The mode follows the number of voters, so that no failover loses a write.
+    #[default]
+    Auto,
+    /// This mode, however many voters there are.
+    Fixed(CommitMode),
+}
+
 /// An invalid commit mode.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum InvalidCommitMode {
@@ -35,6 +45,11 @@ pub enum InvalidCommitMode {
         "expected local, received N, flushed N or applied N, with N from 1 to {COMMIT_REPLICAS_MAX}, not \"{0}\""
     )]
     Text(String),
+    /// The text is neither a commit mode nor `auto`.
+    #[error(
+        "expected local, received N, flushed N, applied N or auto, with N from 1 to {COMMIT_REPLICAS_MAX}, not \"{0}\""
+    )]
+    Choice(String),
 }
 
 impl CommitMode {
@@ -93,6 +108,51 @@ impl Serialize for CommitMode {
 
 impl<'de> Deserialize<'de> for CommitMode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CommitMode, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl CommitChoice {
+    /// The mode, unless it follows the voters.
+    pub fn fixed(self) -> Option<CommitMode> {
+        match self {
+            CommitChoice::Auto => None,
+            CommitChoice::Fixed(mode) => Some(mode),
+        }
+    }
+}
+
+impl fmt::Display for CommitChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CommitChoice::Auto => f.write_str("auto"),
+            CommitChoice::Fixed(mode) => mode.fmt(f),
+        }
+    }
+}
+
+impl FromStr for CommitChoice {
+    type Err = InvalidCommitMode;
+
+    fn from_str(text: &str) -> Result<CommitChoice, InvalidCommitMode> {
+        if with_argument(text, "auto") == Some("") {
+            return Ok(CommitChoice::Auto);
+        }
+        text.parse().map(CommitChoice::Fixed).map_err(|error| match error {
+            InvalidCommitMode::Text(text) => InvalidCommitMode::Choice(text),
+            other => other,
+        })
+    }
+}
+
+impl Serialize for CommitChoice {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for CommitChoice {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CommitChoice, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }

@@ -39,7 +39,7 @@ pub mod forwarding;
 pub mod rdma_fallback;
 pub mod text;
 
-pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitMode, InvalidCommitMode};
+pub use commit_mode::{COMMIT_REPLICAS_MAX, CommitChoice, CommitMode, InvalidCommitMode};
 pub use consistency::{Consistency, InvalidConsistency, Served};
 pub use entry_meta::{EntryMeta, PackedMeta};
 pub use epoch::{Epoch, EpochStart, History, LastRecord};

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::annotations::Annotations;
 use crate::clock::ClockRecord;
 use crate::replication::{MemberList, Members};
-use crate::{CommitMode, Epoch, LastRecord, Lsn};
+use crate::{CommitChoice, Epoch, LastRecord, Lsn};
 
 /// A promise to one promotion attempt. A node promises each epoch to at most one attempt (F5).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
@@ -46,10 +46,13 @@ pub enum Order {
     Release(Pledge),
     /// To an RO that follows the list's epoch: persist it. To the RW of an earlier epoch: it is superseded.
     Members(MemberList),
-    /// To the RW: remove a member that will never return.
+    /// To the RW: remove a member that will never return. If that takes a new epoch, it responds before that starts.
     Forget {
         /// Its name, address or id.
         node: String,
+        /// The operator guarantees that the absent members are down, and accepts the loss of what only they have.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// To an RO: follow this RW.
     Follow {
@@ -66,7 +69,10 @@ pub enum Order {
     /// To the RW: continue in a new epoch with this default commit mode (F21). It responds before that epoch starts.
     SetCommitMode {
         /// The new mode.
-        mode: CommitMode,
+        mode: CommitChoice,
+        /// The operator guarantees that the absent members elect no other RW (F25).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// To the RW: stop reporting the writes that promotions have lost (F23).
     AcknowledgeLoss {

@@ -139,6 +139,13 @@ pub struct Member {
     pub counts: bool,
 }
 
+impl Member {
+    /// Whether `text` is its name, its address or its id.
+    pub fn is_named(&self, text: &str) -> bool {
+        self.name == text || self.address == text || self.node.to_string() == text
+    }
+}
+
 const UNKNOWN_PREFIX: &str = "unknown-";
 
 /// Stands in a member list for the address of `node`, which the list's holder does not know (F24).

@@ -15,8 +15,8 @@ use headwater_node::config::{
     load_declared, off_or_within, show_duration, show_duration_or_off,
 };
 use headwater_node::memory::Quota;
-use headwater_protocol::CommitMode;
 use headwater_protocol::election::ElectionMethod;
+use headwater_protocol::{CommitChoice, CommitMode};
 use headwater_settings::{Given, de, list, switch};
 
 use crate::Program;
@@ -123,7 +123,7 @@ declare_settings! {
                    offloaded files again. A size needs archive and a data directory.",
         },
         election_timeout: Option<Duration> {
-            default: None,
+            default: Some(Duration::from_secs(1)),
             parse: "duration_or_off",
             show: "show_duration_or_off",
             check: |timeout| {
@@ -131,18 +131,18 @@ declare_settings! {
             },
             section: (Failover, 35),
             placeholder: "TIME|off",
-            help: "How long the voters wait for a silent RW before they replace it; 1s is recommended\n\n\
-                   Set it on every voter. Without `etcd`, it enables automatic failover. With `etcd`, a \
-                   failover no longer waits for `etcd_ttl`. Both need a commit mode that waits for an RO.\n\n\
+            help: "How long the voters wait for a silent RW before they replace it\n\n\
+                   Give every voter the same. An election needs three voters, and a commit mode that waits \
+                   for an RO. With off, only `etcd` replaces an RW automatically, after `etcd_ttl`.\n\n\
                    From 100ms to 5m. Keep it at least twice `lease`, because the wait for a silent RW never \
-                   ends before that lease has expired.",
+                   ends before that lease has expired. The default rises with `lease` accordingly.",
         },
         pub(crate) etcd: String {
             default: String::new(),
             parse: "de::list",
             section: (Failover, 40),
             placeholder: "HOST[:PORT],...",
-            help: "etcd endpoints; enables automatic failover in every commit mode\n\n\
+            help: "etcd endpoints; the leader key then chooses the next RW, in every commit mode\n\n\
                    Each is HOST (port 2379) or [http[s]://][USER:PASSWORD@]HOST:PORT. A URL without a port \
                    means port 80 or 443. A single HOST without a port, TLS or credentials is also tried on \
                    port 80.\n\n\
@@ -207,6 +207,12 @@ declare_settings! {
         /// Whether the command line has `--check-config`.
         #[serde(skip)]
         pub(crate) only_checks: bool = false,
+        /// The setting `commit`, if the node has it. Otherwise the node keeps the cluster's mode.
+        #[serde(skip)]
+        pub(crate) commit_setting: Option<CommitChoice> = None,
+        /// Whether the node has the setting `election_timeout`. Only then is it a problem if no election is possible.
+        #[serde(skip)]
+        pub(crate) has_election_setting: bool = false,
         #[serde(flatten)]
         pub(crate) common: Common = Settings::defaults(),
         #[serde(flatten)]
@@ -251,7 +257,16 @@ impl Config {
         let only_checks = args.contains(&format!("--{CHECK_CONFIG}").into());
         let (mut config, given) = load_declared(command, args, variables, &declarations(), &defaults)?;
         config.only_checks = only_checks;
-        config.ro.commit_setting = given.has("commit").then(|| config.rw.commit());
+        config.commit_setting = given.has("commit").then_some(config.rw.commit);
+        config.ro.commit_setting = config.commit_setting.and_then(CommitChoice::fixed);
+        config.has_election_setting = given.has("election_timeout");
+        if !config.has_election_setting {
+            config.election_timeout = config.election_timeout.max(Some(config.rw.lease() * 2));
+        }
+        // An RO without a fixed port is started and stopped casually. As a voter, it would stop a lone RW's writes (F28).
+        if program == Program::Ro && !given.has("voter") && config.common.listen.ends_with(":0") {
+            config.ro.voter = Switch::Off;
+        }
         let method = config.elections().map(|elections| elections.method);
         config.rw.election_method = method;
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
@@ -273,7 +288,7 @@ impl Config {
         endpoints.map(str::trim).filter(|endpoint| !endpoint.is_empty())
     }
 
-    /// `None` without `election_timeout`.
+    /// `None` if `election_timeout` is off.
     pub(crate) fn elections(&self) -> Option<Elections> {
         let has_etcd = self.etcd_endpoints().next().is_some();
         let method = if has_etcd { ElectionMethod::Etcd } else { ElectionMethod::Voters };
@@ -305,9 +320,10 @@ impl Config {
                     .into(),
             ));
         }
-        if self.election_timeout.is_some() && !has_etcd && self.ro.commit_setting == Some(CommitMode::Local) {
+        let wants_elections = self.has_election_setting && self.election_timeout.is_some();
+        if wants_elections && !has_etcd && self.ro.commit_setting == Some(CommitMode::Local) {
             return Err(ConfigError(
-                "election_timeout: needs `etcd`, or a commit mode that waits for an RO, such as `flushed 1`"
+                "election_timeout: needs `etcd`, or a commit mode that waits for an RO, such as `auto`"
                     .into(),
             ));
         }

@@ -50,8 +50,9 @@ impl Failover {
     pub(crate) fn new(config: &Config, host: &Host, etcd: Option<Arc<Coordination>>) -> Arc<Failover> {
         let elections = config.elections();
         let probed = etcd.clone();
+        let requested = elections.filter(|_| config.has_election_setting);
         host.current.set_failover_probe(move |health| {
-            health.election_method = elections.map(|elections| elections.method);
+            health.election_method = requested.map(|elections| elections.method);
             if let Some(etcd) = &probed {
                 etcd.report(health);
             }

@@ -30,16 +30,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headwater_archive::Archive;
-use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::leader_lease::lease_wait_start;
-use headwater_failover::startup::distrusts_commit;
 use headwater_forward::Forwarder;
 use headwater_node::config::{ConfigError, Fsync, Switch};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
 use headwater_node::{Host, Server, Stop, exit_on_panic, init_logging, raise_open_files};
-use headwater_protocol::{CommitMode, Epoch, EpochStart, LastRecord, Lsn};
+use headwater_protocol::{Epoch, EpochStart, LastRecord, Lsn};
 use headwater_ro_node::{DurableLog, Ended, InitialState, RoError};
-use headwater_rw_node::{EpochEnd, FinalState, serve_epoch};
+use headwater_rw_node::{EpochEnd, EpochPlan, FinalState, serve_epoch};
 use headwater_settings::Given;
 use headwater_shard_log::ShardLog;
 use headwater_wal::layers::LayerStore;
@@ -117,8 +115,8 @@ fn configure(program: Program, args: impl IntoIterator<Item = OsString>) -> Resu
 
 /// What a node does next.
 enum Role {
-    /// With the commit mode that an operator has requested for this epoch.
-    Rw(LogState, EpochOptions, Option<CommitMode>),
+    /// With the change for which this node has ended its previous epoch.
+    Rw(LogState, EpochOptions, Option<EpochPlan>),
     Ro(InitialState),
 }
 
@@ -215,7 +213,7 @@ impl Node {
         if let (Role::Ro(_), Some(dir)) = (&role, &self.dir)
             && dir.commit()?.or(self.config.ro.commit_setting).is_some()
         {
-            commit_mode::warn_about(&self.config, commit_mode::own(&self.config, dir)?.mode);
+            commit_mode::warn_about(&self.config, commit_mode::own(&self.config, dir)?);
         }
         let mut server = Some(server);
         while !self.host.stop.is_stopped() {
@@ -239,11 +237,11 @@ impl Node {
     fn run_role(&self, role: Role, server: Server) -> Result<Option<Role>, RunError> {
         match role {
             Role::Rw(log_state, mut options, requested) => {
-                let commit = match requested {
-                    Some(mode) => EpochMode::pinned(mode),
-                    None => commit_mode::of_next_epoch(&self.host, &self.config, &log_state)?,
+                let plan = match requested {
+                    Some(plan) => plan,
+                    None => commit_mode::of_next_epoch(&self.host, &self.config, &log_state)?.into(),
                 };
-                commit_mode::warn_about(&self.config, commit.mode);
+                commit_mode::warn_about(&self.config, plan.commit);
                 self.set_affiliation(Affiliation::Member(log_state.identity.cluster_id));
                 if !self.may_start_epoch(&log_state.identity, options.epoch) {
                     return if self.host.stop.is_stopped() {
@@ -269,7 +267,7 @@ impl Node {
                 let end = serve_epoch(
                     &self.host,
                     server,
-                    &self.config.rw.with_commit(commit),
+                    &self.config.rw.for_epoch(plan),
                     log_state,
                     &options,
                     lease,
@@ -277,11 +275,11 @@ impl Node {
                 )?;
                 match end {
                     EpochEnd::Stopped => Ok(None),
-                    EpochEnd::SteppedDown { next_commit, state: Some(state) } => {
-                        Ok(Some(self.role_from_memory(state, next_commit)))
+                    EpochEnd::SteppedDown { next, state: Some(state) } => {
+                        Ok(Some(self.role_from_memory(state, next)))
                     }
-                    EpochEnd::SteppedDown { next_commit, state: None } => {
-                        self.recover_after_step_down(next_commit).map(Some)
+                    EpochEnd::SteppedDown { next, state: None } => {
+                        self.recover_after_step_down(next).map(Some)
                     }
                 }
             }
@@ -289,8 +287,8 @@ impl Node {
         }
     }
 
-    /// The role after an epoch whose writes have all committed. The node stays the RW only for a `requested` commit mode (F21).
-    fn role_from_memory(&self, state: FinalState, requested: Option<CommitMode>) -> Role {
+    /// The role after an epoch whose writes have all committed. The node stays the RW only for a `requested` change (F21, F28).
+    fn role_from_memory(&self, state: FinalState, requested: Option<EpochPlan>) -> Role {
         if requested.is_some() {
             let options = EpochOptions::new(self.config.rw.lease(), Instant::now());
             return Role::Rw(state.into_log_state(), options, requested);
@@ -310,7 +308,7 @@ impl Node {
     ///
     /// An election during that time would miss what this node has not shipped (F7). So the node keeps the etcd
     /// leader key until a candidate needs it, or until it responds as an RO.
-    fn recover_after_step_down(&self, requested: Option<CommitMode>) -> Result<Role, RunError> {
+    fn recover_after_step_down(&self, requested: Option<EpochPlan>) -> Result<Role, RunError> {
         let ended = Some(Instant::now());
         let (Some(coordination), Some(dir)) = (&self.coordination, &self.dir) else {
             return self.recover_role(ended, requested);
@@ -359,8 +357,8 @@ impl Node {
         self.recover_role(None, None)
     }
 
-    /// The same for a node that was the RW until `ended`, and may have been `requested` to change the commit mode.
-    fn recover_role(&self, ended: Option<Instant>, requested: Option<CommitMode>) -> Result<Role, RunError> {
+    /// The same for a node that was the RW until `ended`, and may have been `requested` to change the commit mode or the members.
+    fn recover_role(&self, ended: Option<Instant>, requested: Option<EpochPlan>) -> Result<Role, RunError> {
         let Some(dir) = &self.dir else { return Ok(Role::Ro(self.empty())) };
         // Read first, so that only `log.origin` can be the corrupt small file below.
         let (members, _) = (dir.members()?, dir.doubt()?);
@@ -408,9 +406,8 @@ impl Node {
                 None,
             ));
         };
-        if distrusts_commit(dir.doubt()?, dir.commit()?, self.config.rw.commit()) {
-            dir.assume_commit(self.config.rw.commit());
-        }
+        startup::resolve_lone_copy(&self.host, &self.config.ro, dir)?;
+        commit_mode::distrust_copy(&self.host, &self.config, dir)?;
         // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
         // commit mode keeps the leader key instead.
         let keeps_key = |etcd: &Arc<Coordination>| requested.is_some() && etcd.leader_lease().is_some();

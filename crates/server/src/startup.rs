@@ -3,13 +3,15 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, needs_promotion, objection};
+use headwater_failover::startup::{
+    Bootstrap, Objection, bootstrap, expected_voters, is_lone_copy, may_resume, needs_promotion, objection,
+};
 use headwater_failover::{NodeView, addresses_to_ask, is_isolated};
 use headwater_node::Host;
 use headwater_protocol::EpochStart;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::FailoverStatus;
-use headwater_wal::{DataDir, Recovered, flushing_is_off};
+use headwater_wal::{DataDir, OpenError, Recovered, flushing_is_off};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
@@ -64,6 +66,33 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
         }
     };
     until_stopped(host, decide).unwrap_or(false)
+}
+
+/// F28. How many voters the setting `peers` leads this node to expect, including itself.
+pub(crate) fn count_expected_voters(host: &Host, config: &headwater_ro_node::Config) -> usize {
+    host.control().block_on(async {
+        let addresses = others(host, config.peers()).await;
+        expected_voters(&addresses, &Peers::of(host).views(&addresses).await)
+    })
+}
+
+/// F17. Ends the doubt of a copy of a cluster's only member, once all of its `peers` have responded that they are empty. Its
+/// cluster cannot have grown to include them, so no other node has more of the log.
+pub(crate) fn resolve_lone_copy(
+    host: &Host,
+    config: &headwater_ro_node::Config,
+    dir: &DataDir,
+) -> Result<(), RunError> {
+    if !is_lone_copy(dir.node(), dir.doubt()?, &dir.members()?)
+        || host.control().block_on(others(host, config.peers())).is_empty()
+    {
+        return Ok(());
+    }
+    if may_bootstrap(host, config) {
+        info!("the peers are empty; continuing with the copied data directory");
+        dir.clear_doubt().map_err(OpenError::from)?;
+    }
+    Ok(())
 }
 
 /// The addresses that do not lead to this node.

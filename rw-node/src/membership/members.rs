@@ -45,6 +45,18 @@ pub(crate) struct Members {
     needs_distribution: Notify,
     /// Wakes the reconciler when an absent member has attached.
     pub(crate) returned: Notify,
+    /// Wakes the reconciler when the commit mode may be due to follow the voters.
+    pub(crate) changed: Notify,
+}
+
+/// How an epoch's quorums differ from those of the previous one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum QuorumChange {
+    None,
+    /// *k* has changed.
+    Mode,
+    /// This member is removed, and *k* may have changed.
+    Without(Uuid),
 }
 
 struct Inner {
@@ -87,21 +99,23 @@ impl Inner {
 impl Members {
     /// Continues the stored list in a new epoch. `own` is this node's entry.
     ///
-    /// `is_same_mode` says that *k* is unchanged. Otherwise the members derive promotion quorums from the old *k*, so
-    /// none counts until the new list, which they receive after the mode, is acknowledged.
+    /// After a `change`, the members derive promotion quorums from the old *k* or the old list. So none counts until the new
+    /// list, which they receive with the mode, is acknowledged.
     pub(crate) fn open(
         dir: Arc<DataDir>,
         own: Member,
         history: &History,
         replicas: Arc<Replicas>,
         needed: usize,
-        is_same_mode: bool,
+        change: QuorumChange,
     ) -> Result<Members, OpenError> {
         let MemberList { members: List { epoch: before, mut nodes, .. }, formats, mut annotations } =
             dir.member_list()?;
         // A candidate stores its loss before it accepts, and that promotion may have failed.
         annotations.losses.retain(|loss| history.0.iter().any(|start| start.epoch == loss.epoch));
         let own = Member { counts: nodes.is_empty(), ..own };
+        nodes.retain(|member| change != QuorumChange::Without(member.node));
+        let is_same_mode = change == QuorumChange::None;
         nodes.iter_mut().for_each(|member| member.counts &= is_same_mode);
         // The RW that wrote the stored list knows all its members. Unless this node is new to the list or *k* has
         // changed, that RW need not acknowledge the first revision.
@@ -129,6 +143,7 @@ impl Members {
             changing: Mutex::default(),
             needs_distribution: Notify::new(),
             returned: Notify::new(),
+            changed: Notify::new(),
         };
         members.change(Some((members.dir.node(), NEWEST)), |_, list| {
             *list = nodes;
@@ -216,6 +231,7 @@ impl Members {
             if *known < inner.list.revision {
                 self.needs_distribution.notify_one();
             }
+            self.changed.notify_one();
             if inner.absent.contains(&node) {
                 self.returned.notify_one();
             }
@@ -255,6 +271,12 @@ impl Members {
         let outdated: Vec<_> = inner.list.nodes.iter().filter(lacks).cloned().collect();
         drop(inner);
         outdated.into_iter().filter(|member| self.replicas.has(member.node)).collect()
+    }
+
+    /// How many members are not known to have the latest revision.
+    pub(crate) fn uninformed(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.list.nodes.iter().filter(|member| !inner.has_latest(member)).count()
     }
 
     /// The detached members whose address now belongs to a later member, as after the loss of a disk, and those

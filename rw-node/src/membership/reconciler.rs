@@ -1,4 +1,4 @@
-//! The membership reconciler: distributes the member list, redirects ROs and fences stale RWs.
+//! The membership reconciler: distributes the member list, redirects ROs, fences stale RWs and adapts the commit mode.
 //!
 //! ROs need the current list because a promotion derives its quorum from it (E4).
 
@@ -17,6 +17,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
+use super::auto_mode::follow_voters;
 use crate::service::Rw;
 
 /// The interval between probes of detached members, and between retries of sending the list.
@@ -29,6 +30,7 @@ pub(crate) async fn run(rw: Arc<Rw>, stop: Stop) {
         () = distribute_member_list(&rw) => {}
         () = reconcile_detached_members(&rw) => {}
         () = record_absences(&rw) => {}
+        () = follow_voters(&rw) => {}
         () = stop.stopped() => {}
     }
 }
@@ -111,7 +113,7 @@ async fn reconcile_detached_members(rw: &Arc<Rw>) {
             debug!(%error, "cannot reconcile a detached member");
         }
         for member in rw.attacher.members.replaced() {
-            if let Err(error) = rw.remove_member(&member, Instant::now() + REQUEST_TIMEOUT).await {
+            if let Err(error) = rw.remove_member(&member, false, Instant::now() + REQUEST_TIMEOUT).await {
                 debug!(
                     member = member.name, %error,
                     "cannot remove a replaced member yet"

@@ -1,15 +1,21 @@
 //! Removes a permanently lost member, so that promotions and new ROs no longer wait for it.
 //!
 //! An acknowledged write may exist only on that member and the RW. Removal therefore waits until enough
-//! other ROs have the complete log to satisfy the default commit mode.
+//! other ROs have the complete log to satisfy the default commit mode. Where too few remain for that, the next
+//! epoch starts without the member (F28).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headwater_client::check_down;
+use headwater_failover::commit_mode::EpochMode;
+use headwater_failover::membership::{Removal, plan_removal};
 use headwater_protocol::Error;
 use headwater_protocol::replication::Member;
+use tokio::time::timeout;
 use tracing::info;
 
+use crate::config::EpochPlan;
 use crate::service::Rw;
 use crate::write::condition::{position_word, ros};
 
@@ -21,15 +27,13 @@ impl Rw {
     pub(crate) async fn remove_named_member(
         self: &Arc<Self>,
         node: &str,
+        is_forced: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
         let refused = |why: String| Err(Error::InvalidArgument(why));
         let members = &self.attacher.members;
-        let is_meant = |member: &&Member| {
-            member.name == node || member.address == node || member.node.to_string() == node
-        };
         let list = members.list();
-        let found: Vec<_> = list.nodes.iter().filter(is_meant).collect();
+        let found: Vec<_> = list.nodes.iter().filter(|member| member.is_named(node)).collect();
         let member = match found[..] {
             [] => return refused(format!("no member has the name, address or id {node}")),
             [member] => member,
@@ -44,7 +48,10 @@ impl Rw {
         if member.node == self.attacher.welcome.node {
             return refused(format!("{} is the RW; run `headwater switchover` first", member.name));
         }
-        self.remove_member(member, deadline).await?;
+        self.remove_member(member, is_forced, deadline).await?;
+        if self.next_epoch().is_some() {
+            return Ok(());
+        }
         self.await_distribution(&format!("{} was removed", member.name), deadline).await
     }
 
@@ -64,6 +71,7 @@ impl Rw {
     pub(crate) async fn remove_member(
         self: &Arc<Self>,
         member: &Member,
+        is_forced: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
         let refused = |why: String| Err(Error::InvalidArgument(why));
@@ -72,7 +80,21 @@ impl Rw {
         if !self.attacher.members.begin_removal(id) {
             return attached();
         }
-        let mode = self.committer.default_mode();
+        let members = self.attacher.members.list().nodes.len();
+        let attached_voters = (members - 1).saturating_sub(self.tolerance().absent.len());
+        match plan_removal(self.commit, members, attached_voters, is_forced) {
+            Removal::AfterCatchUp => {}
+            Removal::InNextEpoch(commit) => return self.continue_without(member, commit),
+            Removal::IfDown(commit) => {
+                self.check_stopped_voting(member, deadline).await?;
+                // Another voter may have joined during the check.
+                if self.replicas.has(id) || self.attacher.members.list().nodes.len() != members {
+                    return refused("the members have changed; repeat the command".into());
+                }
+                return self.continue_without(member, commit);
+            }
+        }
+        let mode = self.commit.mode;
         if let Some(word) = position_word(mode) {
             // Not just the commit LSN: a batch may be committing on the strength of that member's last report.
             let end = self.wal.appended();
@@ -83,7 +105,7 @@ impl Rw {
                 if Instant::now() >= deadline {
                     let needed = ros(mode.replicas());
                     return refused(format!(
-                        "{name} may have writes that no other RO has: to remove it, {needed} must be attached and have the complete log"
+                        "{name} may have writes that no other RO has: to remove it, {needed} must be attached and have the complete log. If the absent members are lost, pass --force"
                     ));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -102,5 +124,31 @@ impl Rw {
             Ok(false) => attached(),
             Err(error) => refused(format!("cannot persist the member list: {error}")),
         }
+    }
+
+    /// Fails unless `member` has stopped, or has returned as a non-voter (F20).
+    async fn check_stopped_voting(&self, member: &Member, deadline: Instant) -> Result<(), Error> {
+        if self.replicas.has_non_voter(member.node) {
+            return Ok(());
+        }
+        // Half of the time, so that the client gets this error and no timeout.
+        let limit = deadline.saturating_duration_since(Instant::now()) / 2;
+        let checked = timeout(limit, check_down(&member.address)).await;
+        checked.unwrap_or_else(|_| Err("the connection timed out".into())).map_err(|why| {
+            Error::InvalidArgument(format!(
+                "{} is the last other voter, and may be alive ({why}): a promotion there would lose this RW's later \
+                 writes. Make sure that it is down, then pass --force",
+                member.name
+            ))
+        })
+    }
+
+    /// Ends this epoch, and starts the next one without `member`.
+    fn continue_without(&self, member: &Member, commit: EpochMode) -> Result<(), Error> {
+        let refused = |why| Error::InvalidArgument(format!("cannot remove {}: {why}", member.name));
+        self.check_next_epoch().map_err(refused)?;
+        self.end_epoch(EpochPlan { commit, without: Some(member.node) })?;
+        info!(name = member.name, address = member.address, node = %member.node, "removing a member in the next epoch");
+        Ok(())
     }
 }

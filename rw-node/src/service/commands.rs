@@ -44,7 +44,7 @@ impl Rw {
         let epoch = self.wal.epoch();
         match order {
             Order::StandDown(attempt) => return self.hand_over(attempt, deadline).await,
-            Order::Forget { node } => self.remove_named_member(&node, deadline).await?,
+            Order::Forget { node, force } => self.remove_named_member(&node, force, deadline).await?,
             Order::Erase => {
                 info!("an operator requested an erasure");
                 return self.commit_record(deadline, Writer::erase).await;
@@ -53,7 +53,7 @@ impl Rw {
                 info!("an operator confirmed the clock");
                 timekeeper::confirm(&self).await;
             }
-            Order::SetCommitMode { mode } => return self.set_commit_mode(mode, deadline).await,
+            Order::SetCommitMode { mode, force } => return self.set_commit_mode(mode, force, deadline).await,
             Order::AcknowledgeLoss { epoch } => {
                 info!(%epoch, "an operator acknowledged the lost writes");
                 return self.annotate(move |it| it.acknowledge(epoch), deadline).await;
@@ -99,11 +99,19 @@ impl Rw {
         change: impl FnOnce(&mut Annotations) + Send + 'static,
         deadline: Instant,
     ) -> Result<LastRecord, Error> {
-        let members = self.attacher.members.clone();
-        let persisted = self.persist(move |_| members.annotate(change)).await;
-        persisted.map_err(|error| Error::Unknown(format!("cannot persist the member list: {error}")))?;
+        self.store_annotations(change).await?;
         self.await_distribution("the RW has stored the change", deadline).await?;
         Ok(self.committer.last())
+    }
+
+    /// Changes the annotations here. The reconciler then distributes them.
+    pub(super) async fn store_annotations(
+        &self,
+        change: impl FnOnce(&mut Annotations) + Send + 'static,
+    ) -> Result<(), Error> {
+        let members = self.attacher.members.clone();
+        let persisted = self.persist(move |_| members.annotate(change)).await;
+        persisted.map_err(|error| Error::Unknown(format!("cannot persist the member list: {error}")))
     }
 
     /// Promises `attempt`, commits the pending writes until `deadline` and ends the role. Returns the log's end.

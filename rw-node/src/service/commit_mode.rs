@@ -4,60 +4,121 @@
 //! commits would wait for this one.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use headwater_failover::commit_mode::check_change;
-use headwater_failover::voters_may_elect;
-use headwater_protocol::{CommitMode, Epoch, Error, LastRecord};
+use headwater_failover::commit_mode::{EpochMode, check_change};
+use headwater_failover::{voters_may_elect, withdraw_permit};
+use headwater_protocol::{CommitChoice, CommitMode, Epoch, Error, LastRecord};
 use tracing::info;
 
 use super::Rw;
+use crate::config::EpochPlan;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long the members have to store the withdrawal of a permit. They cannot elect meanwhile.
+const WITHDRAWAL_MAX: Duration = Duration::from_secs(3);
+
+fn refused(why: impl std::fmt::Display) -> Error {
+    Error::InvalidArgument(format!("cannot change the commit mode: {why}"))
+}
 
 impl Rw {
+    /// Executes `headwater commit-mode`.
     pub(super) async fn set_commit_mode(
         self: Arc<Self>,
-        mode: CommitMode,
+        choice: CommitChoice,
+        is_forced: bool,
         deadline: Instant,
     ) -> Result<LastRecord, Error> {
-        let refused = |why: &str| Error::InvalidArgument(format!("cannot change the commit mode: {why}"));
-        let (list, current) = (self.attacher.members.member_list(), self.committer.default_mode());
+        let members = self.attacher.members.list();
         if let Some(name) = self.attacher.members.first_not_upgraded() {
-            return Err(refused(&format!(
+            return Err(refused(format!(
                 "{name} would not keep it as the RW; upgrade that node and start it"
             )));
         }
-        if self.stop.is_stopped() || self.handover.lock().is_some() {
+        if self.is_ending() {
             return Err(Error::Stopping);
         }
-        if mode == current {
+        let next = EpochMode::chosen(choice, members.nodes.len()).pin();
+        if next == self.commit.pin() {
             return self.annotate(|annotations| annotations.commit_pinned = true, deadline).await;
         }
-        let confirmed = if self.committer.is_confirmed() { self.wal.epoch() } else { Epoch::NONE };
-        if mode == CommitMode::Local && voters_may_elect(&list, confirmed) {
-            return Err(refused(
-                "with `local`, voters that miss the change could elect a second RW; first restart the RW without \
-                 `election_timeout`, and wait until it serves",
-            ));
+        if next.mode != self.commit.mode {
+            check_change(next.mode, &members, self.tolerance().absent).map_err(refused)?;
         }
-        check_change(mode, &list.members, self.tolerance().absent)
-            .map_err(|why| refused(&why.to_string()))?;
+        self.check_next_epoch().map_err(refused)?;
+        if next.mode == CommitMode::Local && self.commit.mode != CommitMode::Local && !is_forced {
+            self.end_elections(deadline).await?;
+        }
+        self.end_epoch(next.into())?;
+        Ok(self.committer.last())
+    }
+
+    /// F25. Withdraws the permit for elections, until the members that may still act on it are too few. Otherwise those that
+    /// miss the change to `local` could elect a second RW.
+    async fn end_elections(&self, deadline: Instant) -> Result<(), Error> {
+        let members = &self.attacher.members;
+        let list = members.member_list();
+        let epoch = self.wal.epoch();
+        let confirmed = if self.committer.is_confirmed() { epoch } else { Epoch::NONE };
+        let permit = list.annotations.election_permit;
+        if !voters_may_elect(&list, confirmed) {
+            return Ok(());
+        }
+        let may_elect = || {
+            refused(
+                "with `local`, the members that miss the change could elect a second RW. Start them, or make sure that they \
+                 stay down until this RW can reach them, and pass --force",
+            )
+        };
+        if self.quorum().could_elect(self.tolerance().absent.len()) {
+            return Err(may_elect());
+        }
+        let withdrawn = permit.map(|permit| withdraw_permit(permit, epoch));
+        self.store_annotations(move |annotations| annotations.election_permit = withdrawn).await?;
+        let deadline = deadline.min(Instant::now() + WITHDRAWAL_MAX);
+        while self.quorum().could_elect(members.uninformed()) {
+            if Instant::now() >= deadline || self.is_ending() {
+                // The mode stays, so the voters must be able to elect again.
+                self.store_annotations(move |annotations| annotations.election_permit = permit).await?;
+                return Err(may_elect());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn is_ending(&self) -> bool {
+        self.stop.is_stopped() || self.handover.lock().is_some()
+    }
+
+    /// Fails if this node could not start another epoch now.
+    pub(crate) fn check_next_epoch(&self) -> Result<(), &'static str> {
         // The new epoch needs a segment. Removals may be waiting for this change (W12).
         let mut health = Default::default();
         self.wal.dir().health().report(&mut health);
         if self.wal.disk_full() && !health.is_at_headroom() {
-            return Err(refused("the RW's disk is full"));
+            return Err("the RW's disk is full");
         }
         if !self.authority.may_start_epoch() {
-            return Err(refused("the RW cannot reach etcd"));
+            return Err("the RW cannot reach etcd");
         }
-        self.next_commit.set(mode).map_err(|_| Error::Stopping)?;
-        info!(from = %current, to = %mode, "changing the commit mode");
-        self.stop.stop();
-        Ok(self.committer.last())
+        Ok(())
     }
 
-    /// The mode with which this node continues as the RW, unless it has stepped down since the request.
-    pub(crate) fn requested_commit(&self) -> Option<CommitMode> {
-        self.next_commit.get().copied().filter(|_| self.handover.lock().is_none())
+    /// Ends this epoch, so that this node starts the next one with `plan`.
+    pub(crate) fn end_epoch(&self, plan: EpochPlan) -> Result<(), Error> {
+        if self.is_ending() {
+            return Err(Error::Stopping);
+        }
+        self.next_epoch.set(plan).map_err(|_| Error::Stopping)?;
+        info!(from = %self.commit.mode, to = %plan.commit.mode, auto = plan.commit.is_auto, "changing the commit mode");
+        self.stop.stop();
+        Ok(())
+    }
+
+    /// How this node continues as the RW, unless it has stepped down since the request.
+    pub(crate) fn next_epoch(&self) -> Option<EpochPlan> {
+        self.next_epoch.get().copied().filter(|_| self.handover.lock().is_none())
     }
 }

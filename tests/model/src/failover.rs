@@ -7,7 +7,7 @@
 //! strong read shows all of it. Any node may take no further steps, which models a pause or a permanent loss.
 //!
 //! In every state, no acknowledged write is lost, no strong read is stale, all nodes show one log, and one RW
-//! commits in each epoch. With `local`, a failover may lose only writes that a dead RW had not shipped.
+//! commits in each epoch. With a chosen `local`, a failover may lose only writes that a dead RW had not shipped.
 //! Beyond the limits in `docs/internals/failover.md`, the model checks only that the cluster is bootstrapped once, and
 //! that no RO drops committed records without a promotion.
 //!
@@ -28,15 +28,17 @@
 //! | A rolled-back, cloned or wiped disk on any node | 3, 1; wiped also 4, 2 |
 //! | A log that loses any suffix, or a restored copy, beside torn writes on the other nodes | 3, 1; 3, 2; 4, 2 |
 //! | The same on two nodes | 3, 2 |
+//! | `auto`: a node joins or is removed and the mode follows, beside crashes, promotions and elections | 1 to 5; 0 to 2 |
 //!
 //! Not covered:
 //!
-//! - The code that executes the decisions, etcd, checkpoints, and changes of the commit mode.
+//! - The code that executes the decisions, etcd, checkpoints, `headwater commit-mode` and `forget --force`.
+//! - A crash between an RO's writes of the commit mode and of the member list.
 //! - A snapshot, clone or wipe beside another disk accident.
 //! - Damage to one of the two copies of a node's state, which changes nothing that a decision sees.
 //! - Timestamps and reads that take time; see [`reads`](crate::reads).
 //! - Clocks. [`leases`](crate::leases) shows that earlier leases have expired when a new RW starts to serve.
-//! - ROs that lose received records in a crash, and the removal of members.
+//! - ROs that lose received records in a crash.
 //! - Surveys that take time: all responses to one survey describe the same moment.
 
 mod accidents;
@@ -46,12 +48,15 @@ mod membership;
 mod node;
 mod promotion;
 pub(crate) mod properties;
+mod reconfiguration;
 mod replication;
 mod roles;
 mod run;
 mod state;
 mod view;
 
+use headwater_failover::authority::{Act, FencedBy};
+use headwater_failover::commit_mode::auto_mode;
 use stateright::{Model, Property};
 
 pub use config::{Accident, Command, Failover, Mutant};
@@ -110,6 +115,10 @@ pub enum Action {
     ResolveDoubt(usize),
     /// A node stops, and a copy of its directory with this number of records replaces it.
     Restore(usize, usize),
+    /// An RW starts an epoch in the mode that suits its voters.
+    ChangeMode(usize),
+    /// A member stops for good, and an RW removes it.
+    Remove(usize, usize),
 }
 
 impl Model for Failover {
@@ -118,8 +127,11 @@ impl Model for Failover {
 
     fn init_states(&self) -> Vec<State> {
         let mut state = State::new(self);
-        self.serve(&mut state, 0, headwater_protocol::Epoch::new(1));
         let ros = 1..self.nodes - usize::from(self.joins);
+        if self.auto {
+            state.node(0).replicas = auto_mode(ros.end).replicas();
+        }
+        self.serve(&mut state, 0, headwater_protocol::Epoch::new(1));
         for ro in ros.clone() {
             self.attach(&mut state, ro, 0);
             self.finish_handshake(&mut state, ro);
@@ -146,10 +158,15 @@ impl Model for Failover {
                     if !self.batched {
                         actions.extend([Action::Flush(host), Action::Commit(host)]);
                     }
+                    if state.records > 0 && node.may(Act::Append(FencedBy::Commit)) {
+                        actions.push(Action::Append(host));
+                    }
                     if node.role == Role::SteppingDown {
                         actions.push(Action::Demote(host));
                     } else {
-                        actions.extend((state.records > 0).then_some(Action::Append(host)));
+                        actions.extend(self.auto.then_some(Action::ChangeMode(host)));
+                        let others = (0..self.nodes).filter(|other| state.removals > 0 && *other != host);
+                        actions.extend(others.map(|other| Action::Remove(host, other)));
                         let detached = peers.iter().filter(|peer| state.nodes[*peer].rw() != Some(host));
                         actions.extend(detached.map(|peer| Action::Reconcile(host, peer)));
                     }
@@ -164,8 +181,9 @@ impl Model for Failover {
                     let is_new_rw = |rw: &usize| state.nodes[*rw].role == Role::Rw && node.rw() != Some(*rw);
                     actions.extend(peers.iter().filter(is_new_rw).map(|rw| Action::Attach(host, rw)));
                 }
-                // With `local`, nothing fences an RW that restarts during a partition.
-                Role::Down if self.replicas == 0 => actions.push(Action::Start(host, peers)),
+                Role::Down if state.removed.contains(host) => {}
+                // With a chosen `local`, nothing fences an RW that restarts during a partition.
+                Role::Down if !self.auto && self.replicas == 0 => actions.push(Action::Start(host, peers)),
                 Role::Down => actions.extend(peers.subsets().map(|reached| Action::Start(host, reached))),
             }
             if state.crashes > 0 && node.role != Role::Down && (self.ro_crashes || node.is_rw()) {
@@ -227,6 +245,8 @@ impl Model for Failover {
             Action::Promote(command, reached) => self.promote(state, command, reached)?,
             Action::Request(command, host, delivery) => self.request(state, command, host, delivery)?,
             Action::Abandon(command) => state.abandon(command),
+            Action::ChangeMode(rw) => self.change_mode(state, rw)?,
+            Action::Remove(rw, host) => self.remove(state, rw, host)?,
         }
         self.finish_step(state);
         Some(after)
@@ -239,6 +259,10 @@ impl Model for Failover {
 
 impl Failover {
     fn finish_step(&self, state: &mut State) {
+        // After a change of the mode, the members can start to count without a new list.
+        for rw in state.hosts(|node| self.auto && node.is_rw() && node.list.counts != node.list.ids).iter() {
+            self.count_members(state, rw);
+        }
         if self.batched {
             self.commit_and_apply_all(state);
         }

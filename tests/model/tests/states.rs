@@ -370,6 +370,31 @@ fn k_damaged_disks_cost_no_write() {
     }
 }
 
+/// The RW may crash or fall silent at any step of the change.
+#[test]
+fn the_commit_mode_follows_joining_voters_and_loses_no_write() {
+    for (scenario, events) in [
+        ("--nodes 2 --records 2 --crashes 1 --ro-crashes --promotions failover", "loss-refused,failed-over"),
+        ("--nodes 2 --crashes 1 --interleaved --timeouts 1 --promotions switchover", "switched-over"),
+        ("--nodes 2 --crashes 1 --promotions quorum-election:1,quorum-election:0", "quorum-elected"),
+        ("--nodes 5 --promotions quorum-election:1", "loss-refused,quorum-elected"),
+    ] {
+        holds_and_reaches(&format!("--batched --auto --joins {scenario}"), &format!("mode-raised,{events}"));
+    }
+}
+
+#[test]
+fn removals_of_voters_lose_no_write() {
+    for (scenario, events) in [
+        ("--nodes 2 --records 2 --removals 1 --crashes 1 --promotions failover", "continued-alone"),
+        ("--removals 2 --crashes 1 --promotions quorum-election:1", "member-removed,continued-alone"),
+        ("--removals 1 --promotions quorum-election:1,failover", "member-removed,successor-committed"),
+        ("--nodes 5 --removals 1 --promotions quorum-election:1", "mode-lowered,quorum-elected"),
+    ] {
+        holds_and_reaches(&format!("--batched --auto {scenario}"), events);
+    }
+}
+
 #[test]
 fn every_broken_rule_of_failover_is_caught() {
     use failover::Mutant::*;
@@ -397,6 +422,13 @@ fn every_broken_rule_of_failover_is_caught() {
             (NOTHING_LOST, "--batched --accident restore --crashes 1 --promotions failover")
         }
         DoubtHidden => (NOTHING_LOST, "--batched --accident corruption --promotions failover"),
+        CountsThroughModeChange | EarlierWritesNotAwaited => {
+            (NOTHING_LOST, "--batched --handshakes --auto --joins --nodes 2 --promotions failover")
+        }
+        LossAccepted => {
+            (NOTHING_LOST, "--batched --auto --joins --nodes 2 --crashes 1 --promotions failover")
+        }
+        RemovedAtOnce => (NOTHING_LOST, "--batched --handshakes --auto --removals 1 --promotions failover"),
         PermitIgnored => (NOTHING_LOST, "--batched --replicas 0 --promotions quorum-election:1"),
         PermitInherited => ("a quorum election replaces only an RW that permits it", OUTDATED_PERMIT),
     });

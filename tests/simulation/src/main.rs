@@ -25,7 +25,8 @@
 //!
 //! The faults are killed and paused processes, kills between two file operations, power loss on one host or all,
 //! full, partial and one-way partitions, slow, hung, full and failing disks, wall clock jumps, promotions,
-//! switchovers and operator accidents (`--accidents`). The archive survives a power loss, and no partition affects it. A
+//! switchovers and operator accidents (`--accidents`). With `auto-mode`, the cluster also shrinks to one voter after each
+//! accident, and grows again. The archive survives a power loss, and no partition affects it. A
 //! host's slow, hung or failed flushes affect its uploads.
 //!
 //! # Checks
@@ -59,7 +60,7 @@
 //! data.
 //!
 //! Not covered: data races between two system calls (see `scripts/loom`), RDMA, direct I/O, TLS, etcd's
-//! own elections, elections with `local`, nodes that differ in `etcd` or `election_timeout`, writes in a weaker mode than the
+//! own elections, more than four nodes, elections with a chosen `local`, nodes that differ in `etcd` or `election_timeout`, writes in a weaker mode than the
 //! default, liveness that depends on a full disk, clock drift, graceful stops, faults during a drill, move or restore,
 //! restores to a time or with `--salvage`, and the loss of an RW together with power loss on an RO that holds the only
 //! other copy of a `received` or `applied` commit.

@@ -112,6 +112,12 @@ fn non_voters_and_mode_changes_cost_no_write() {
     }
 }
 
+#[test]
+fn a_cluster_shrinks_to_one_voter_and_grows_again() {
+    let report = passes("--first 1 --seeds 4 --turns 0 --accidents 1 --features election-timeout,auto-mode");
+    assert_injected(&report, &["resize", "crash-while-shrinking", "crash-while-growing"]);
+}
+
 /// No operator promotes a node, so every failover is an election.
 #[test]
 fn a_silent_rw_is_replaced_after_the_election_timeout() {

@@ -332,7 +332,9 @@ async fn a_lost_member_is_removed_only_once_another_ro_has_the_log() {
     cluster.ros[1].kill();
     cluster.rw.until("nobody is attached", |status| status.replicas.is_empty()).await;
     // The RW refuses at the request's deadline, which would race with a client's own timeout.
-    let request = Request::Order(serde_json::to_vec(&Order::Forget { node: "ro0".into() }).unwrap().into());
+    let request = Request::Order(
+        serde_json::to_vec(&Order::Forget { node: "ro0".into(), force: false }).unwrap().into(),
+    );
     let why = exchange(&cluster.rw, 1000, request).await.error().unwrap().to_string();
     assert!(why.contains("may have writes that no other RO has"), "{why}");
 

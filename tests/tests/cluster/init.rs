@@ -72,8 +72,6 @@ fn the_files_are_safe_by_default_and_secrets_are_private() {
         ("listen", "0.0.0.0:7000"),
         ("advertise", "db2:7000"),
         ("peers", "db1:7600,db2:7000,[2001:db8::3]:7600"),
-        ("commit", "flushed 1"),
-        ("election_timeout", "1s"),
         ("http_api", "on"),
         ("pg_forward_writes", "on"),
         ("archive", "s3://bucket/shop"),
@@ -83,6 +81,7 @@ fn the_files_are_safe_by_default_and_secrets_are_private() {
     ] {
         assert_eq!(settings(&host)[key], value);
     }
+    assert!(settings(&host).get("commit").is_none(), "the mode must follow the voters");
     assert_eq!(fs::read_to_string(host.join("etcd.password")).unwrap(), "sesame");
     for (address, expected) in
         [("db2:1", true), ("db.example:1", true), ("localhost:1", true), ("db1:1", false)]

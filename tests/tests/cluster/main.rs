@@ -12,6 +12,7 @@
 //! | Choosing and following a new RW | `promotion`, `fencing` |
 //! | Split brain; no promotion quorum | `fencing`, `automatic_failover`, `promotion`, `commit_losses` |
 //! | A lost, silent or cut-off RW with `election_timeout` | `elections` |
+//! | Failovers and changes of the voters, without any setting | `defaults` |
 //! | Reading positions without an RW | `faults`, `promotion` |
 //! | Random kills, pauses, partitions and promotions | `chaos` |
 //! | Rolled-back, copied or wiped disks; racing or interrupted promotions | `failover` |
@@ -45,6 +46,7 @@ mod commit_modes;
 mod commits;
 mod contract;
 mod corrupt_files;
+mod defaults;
 mod degraded;
 mod deletion;
 mod disk;

@@ -271,7 +271,7 @@ async fn permissions_follow_the_users_file_and_its_changes() {
     denied(connection.shards("b/", "", 10, Consistency::Strong, PATIENCE).await);
     let listed = connection.shards("a/", "", 10, Consistency::Strong, PATIENCE).await.unwrap();
     assert_eq!(listed.names, [shard("a/1")]);
-    let order = headwater_protocol::order::Order::Forget { node: "x".into() };
+    let order = headwater_protocol::order::Order::Forget { node: "x".into(), force: false };
     denied(connection.order(&order, PATIENCE).await);
 
     // A user that is added while the node runs can authenticate, with the client library and with the CLI.

@@ -83,7 +83,7 @@ impl ReadOnlyDir {
     pub fn commit(&self) -> Result<Option<StoredMode>, OpenError> {
         let list: MemberList = self.read_json(MEMBERS)?;
         match self.read_json::<Option<CommitMode>>(COMMIT)? {
-            Some(mode) => Ok(Some(StoredMode::new(mode, list.annotations.commit_pinned))),
+            Some(mode) => Ok(Some(StoredMode::passed_on(mode, &list.annotations))),
             None => self.read_json(RESTORED_COMMIT),
         }
     }

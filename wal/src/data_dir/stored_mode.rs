@@ -1,6 +1,7 @@
 //! The only part of a node's state that a restore passes on to the new cluster: the commit mode (F21).
 
 use headwater_protocol::CommitMode;
+use headwater_protocol::annotations::Annotations;
 use headwater_protocol::order::Pledge;
 use headwater_protocol::replication::MemberList;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use super::DataDir;
 use super::small_files::{COMMIT, RESTORED_COMMIT};
 use crate::error::OpenError;
 
-/// A cluster's default commit mode.
+/// A cluster's default commit mode. An unpinned `local` stands for `auto`, whose mode depends on the new cluster's voters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredMode {
     /// The mode.
@@ -19,6 +20,9 @@ pub struct StoredMode {
 }
 
 impl StoredMode {
+    /// No operator has chosen a mode.
+    pub const AUTO: StoredMode = StoredMode { mode: CommitMode::Local, pinned: false };
+
     /// A mode with these fields.
     pub fn new(mode: CommitMode, pinned: bool) -> StoredMode {
         StoredMode { mode, pinned }
@@ -26,8 +30,17 @@ impl StoredMode {
 
     /// The mode in `dir`, if it has one. This waits for a write of the node's state.
     pub fn of(dir: &DataDir) -> Result<Option<StoredMode>, OpenError> {
-        let pinned = dir.member_list()?.annotations.commit_pinned;
-        Ok(dir.commit()?.map(|mode| StoredMode { mode, pinned }))
+        let annotations = dir.member_list()?.annotations;
+        Ok(dir.commit()?.map(|mode| StoredMode::passed_on(mode, &annotations)))
+    }
+
+    /// What a node that has stored `mode` and `annotations` passes on.
+    pub(super) fn passed_on(mode: CommitMode, annotations: &Annotations) -> StoredMode {
+        if annotations.is_auto(mode) {
+            StoredMode::AUTO
+        } else {
+            StoredMode::new(mode, annotations.commit_pinned)
+        }
     }
 }
 

@@ -80,8 +80,7 @@ impl<'a> RestoreRequest<'a> {
             recorded => return recorded,
         };
         warnings.push(format!(
-            "the commit mode was not restored: {why}. Unless the RW has a `commit` setting, the mode is local, and a \
-             failover can lose writes. Set `commit` on all nodes, or run `headwater commit-mode` on the new cluster"
+            "the commit mode was not restored: {why}. Unless the RW has a `commit` setting, the mode is auto"
         ));
         Ok(None)
     }

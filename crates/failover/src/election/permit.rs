@@ -10,7 +10,7 @@ use headwater_protocol::{CommitMode, Epoch};
 use crate::NodeView;
 use crate::quorum::Quorum;
 
-/// The permit that the RW of `epoch` gives, if it has `election_timeout` and so a `method`. No quorum fences `local`.
+/// The permit that the RW of `epoch` gives, if its `election_timeout` is not off, so that it has a `method`. No quorum fences `local`.
 pub fn grant_permit(
     method: Option<ElectionMethod>,
     epoch: Epoch,
@@ -22,9 +22,20 @@ pub fn grant_permit(
 /// The method of the latest RW that `nodes` know, if it has given a permit.
 pub fn permitted_method<'a>(nodes: impl Iterator<Item = &'a NodeView> + Clone) -> Option<ElectionMethod> {
     let quorum = Quorum::of(nodes.clone());
-    let mut permits = nodes.filter_map(|node| node.log.annotations.election_permit);
-    let permit = permits.find(|permit| permit.epoch == quorum.members.epoch)?;
-    quorum.fences().then_some(permit.method)
+    let epoch = quorum.members.epoch;
+    // The latest revision prevails, because the RW may have withdrawn its permit.
+    let permits = nodes
+        .filter(|node| node.members.epoch == epoch)
+        .filter_map(|node| Some((node.members.revision, node.log.annotations.election_permit?)));
+    let (_, permit) = permits.max_by_key(|(revision, permit)| (*revision, permit.epoch))?;
+    (permit.epoch == epoch && quorum.fences()).then_some(permit.method)
+}
+
+/// What the RW of `epoch` stores in place of `permit` before a change to `local`. It is dated back and not removed, so that a
+/// restart still knows that members may act on it.
+pub fn withdraw_permit(permit: ElectionPermit, epoch: Epoch) -> ElectionPermit {
+    let earlier = Epoch::new(epoch.get().saturating_sub(1));
+    ElectionPermit::new(permit.epoch.min(earlier), permit.method)
 }
 
 /// Whether members of the stored `list` that miss a change to `local` could elect a second RW. `confirmed` is the latest epoch

@@ -286,9 +286,17 @@ impl PromotionAttempt {
             && (self.has_records_of_rw(&quorum, trusted.clone())
                 || quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node))));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
+        let inherited = self.annotations_of(&quorum.members, promises);
+        // F28. Only an operator who has chosen the commit mode has accepted what it can lose.
+        if may_lose_writes
+            && self.mode != Mode::Forced
+            && self.is_auto(&quorum, &inherited)
+            && !self.has_all_that_is_left(&candidate, &quorum, promises)
+        {
+            return Err(Refusal::MayLoseWrites(candidate.node.name));
+        }
         let waited_ms = self.silence_ms(&quorum, promises).filter(|_| fenced);
         let (members, skipped) = (quorum.members, Vec::new());
-        let inherited = self.annotations_of(&members, promises);
         Ok(Choice {
             candidate,
             handed_out,
@@ -300,6 +308,25 @@ impl PromotionAttempt {
             waited_ms,
             inherited,
         })
+    }
+
+    /// Whether the commit mode follows the voters. A cluster without a mode was restored, and has acknowledged nothing.
+    fn is_auto(&self, quorum: &Quorum, annotations: &Annotations) -> bool {
+        // Where no RW has recorded it, a node's setting shows that the mode was chosen.
+        let has_setting = self.survey.nodes.iter().any(|node| node.log.commit_setting.is_some());
+        let is_chosen = annotations.commit_auto.is_none() && has_setting;
+        quorum.commit.is_some_and(|mode| annotations.is_auto(mode)) && !is_chosen
+    }
+
+    /// Whether waiting could reveal no further write: the last RW takes part with its log, and no other node has followed it.
+    /// That RW may doubt the end of its log, as after any power loss.
+    fn has_all_that_is_left(&self, candidate: &Promise, quorum: &Quorum, promises: &[Promise]) -> bool {
+        let (Previous::Former(rw) | Previous::SteppedDown(rw, _)) = &self.previous else { return false };
+        let promised = promises.iter().map(|promise| &promise.node);
+        let has_promised = promised.clone().any(|node| node.id == rw.id && node.address == rw.address);
+        let is_proven =
+            |etcd: Evidence| etcd.proves_complete(candidate, self.has_whole_log(candidate, promises));
+        has_promised && (quorum.missing(promised).is_empty() || self.etcd.is_some_and(is_proven))
     }
 
     /// E3. For how long the voters have all been silent. They would have fenced the RW by promising that much earlier, provided

@@ -118,9 +118,15 @@ pub enum Refusal {
         /// The names and addresses of the members that have not promised.
         absent: Vec<String>,
     },
+    /// The commit mode follows the voters, and this node may lack acknowledged writes (F28).
+    #[error(
+        "{0} may lack acknowledged writes, because they did not wait for enough ROs yet. Start the last RW and the absent \
+         members, or accept the loss with `headwater promote --force`"
+    )]
+    MayLoseWrites(String),
     /// A quorum alone may not fence the last RW (F25).
     #[error(
-        "the last RW lacked `election_timeout`, used etcd or had the commit mode `local`. Start it, or run `headwater promote`"
+        "the last RW had `election_timeout` off, used etcd or had the commit mode `local`. Start it, or run `headwater promote`"
     )]
     NotPermitted,
 }

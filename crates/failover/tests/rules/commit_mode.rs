@@ -3,6 +3,7 @@
 use headwater_failover::commit_mode::{EpochMode, stores_list_first};
 use headwater_failover::promotion::{Mode, Refusal};
 use headwater_failover::quorum::Quorum;
+use headwater_protocol::CommitChoice::Fixed;
 use headwater_protocol::CommitMode::{Applied, Flushed, Local, Received};
 
 use crate::fixtures::{NEXT_TERM, cluster, log, promote, sizes};
@@ -17,15 +18,14 @@ fn f21_a_promotion_weakens_the_mode_only_if_the_other_members_agree() {
         (Received(1), Flushed(1), false),
         (Local, Received(1), false),
     ] {
-        assert_eq!(EpochMode::of(Some(stored), false, None).mode, stored);
-        assert_eq!(EpochMode::of(Some(stored), true, Some(setting)).mode, stored);
-        let (own, mut others) = (EpochMode::of(Some(stored), false, Some(setting)), cluster(2, 1));
+        let stored = EpochMode::chosen(Fixed(stored), 3);
+        assert_eq!(stored.with_setting(None, 3), stored);
+        assert_eq!(stored.pin().with_setting(Some(Fixed(setting)), 3), stored.pin());
+        let own = stored.with_setting(Some(Fixed(setting)), 3);
+        let mut others = cluster(2, 1);
         log(&mut others[0]).commit_setting = Some(setting);
         assert_eq!(own.after_promotion(stored, &others[..1]).mode, setting);
-        assert_eq!(
-            own.after_promotion(stored, &others),
-            if is_weaker { EpochMode::pinned(stored) } else { own }
-        );
+        assert_eq!(own.after_promotion(stored, &others), if is_weaker { stored.pin() } else { own });
     }
 }
 

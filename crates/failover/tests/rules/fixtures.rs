@@ -37,7 +37,7 @@ pub(crate) fn empty(node: usize) -> NodeView {
     view
 }
 
-/// A healthy cluster of `n` members that have committed LSN 100. Node 0 is the RW, and waits for `k` ROs.
+/// A healthy cluster of `n` members that have committed LSN 100. Node 0 is the RW, and waits for `k` ROs by choice.
 pub(crate) fn cluster(n: usize, k: usize) -> Vec<NodeView> {
     let view = |node| {
         let mut view = empty(node);
@@ -48,6 +48,7 @@ pub(crate) fn cluster(n: usize, k: usize) -> Vec<NodeView> {
             _ => (view.upstream, view.attached) = (Some("host0".into()), true),
         }
         set_log(&mut view, 100, 100);
+        view.log.annotations.commit_auto = Some(false);
         view
     };
     (0..n).map(view).collect()

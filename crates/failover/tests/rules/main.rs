@@ -4,6 +4,7 @@
 
 mod addresses;
 mod authority;
+mod auto_mode;
 mod candidate;
 mod commit_mode;
 mod doubt;

@@ -60,9 +60,11 @@ pub struct Node {
 }
 
 impl Node {
-    /// An RW, not started yet.
+    /// An RW, not started yet. Its cluster has the commit mode `local` and no elections, so that its epochs change only when a
+    /// test causes that; see [`Node::with_default_failover`].
     pub fn rw(dir: &Path, name: &str) -> Node {
         let mut node = Node::new("rw-node", dir, name);
+        node.set("commit", "local").set("election-timeout", "off");
         if let Some((address, _)) = rdma_addresses() {
             node.set("rdma", address);
         }
@@ -72,7 +74,7 @@ impl Node {
     /// An RO of the RW at `rw`, not started yet. `transport`: `auto`, `shm`, `verbs` or `tcp`.
     pub fn ro(dir: &Path, name: &str, rw: &str, transport: &str) -> Node {
         let mut node = Node::new("ro-node", dir, name);
-        node.set("rw", rw).set("transport", transport);
+        node.set("rw", rw).set("transport", transport).set("election-timeout", "off");
         if let Some((_, address)) = rdma_addresses() {
             node.set("rdma", address);
         }
@@ -171,6 +173,11 @@ impl Node {
             self.flags.remove(flag);
         }
         self
+    }
+
+    /// Restores the default commit mode and elections, from the next start on.
+    pub fn with_default_failover(&mut self) -> &mut Node {
+        self.unset("commit").unset("election-timeout")
     }
 
     /// Sets an environment variable, for the next start.

@@ -271,9 +271,12 @@ impl Findings<'_> {
             let is_short = tolerance.absent.len() >= spare || needed > others;
             tolerance.failover == 0 && (is_short || (is_joining && needed > 0))
         };
-        if let Some(tolerance) = rw.tolerance.as_ref().filter(lacks_quorum).filter(|it| !it.absent.is_empty())
-        {
-            let first = if counted < needed { "add an RO and " } else { "" };
+        let is_auto = rw.failover.annotations.commit_auto == Some(true);
+        // `elections::obstacle` names the absent members of a cluster that waits to leave `local`.
+        let tolerance = rw.tolerance.as_ref().filter(|it| !it.absent.is_empty() && (needed > 0 || !is_auto));
+        if let Some(tolerance) = tolerance.filter(lacks_quorum) {
+            let can_continue_alone = is_auto && rw.members.nodes.len() == 2;
+            let first = if counted < needed && !can_continue_alone { "add an RO and " } else { "" };
             let commands = forget_commands(tolerance.absent.iter());
             self.add(
                 FailoverImpossible,

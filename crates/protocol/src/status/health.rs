@@ -61,7 +61,7 @@ pub struct HealthStatus {
     /// `other`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rdma_fallback: Option<String>,
-    /// On a node that has `election_timeout`: what chooses the node that starts a promotion.
+    /// On a node whose settings name an `election_timeout`: what chooses the node that starts a promotion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub election_method: Option<ElectionMethod>,
     /// On an RW that uses etcd: its members, once they are known.

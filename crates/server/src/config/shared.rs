@@ -39,7 +39,7 @@ mod tests {
             [Program::Rw, Program::Ro].map(|program| Config::defaults_for(program).voter_settings());
         assert_eq!(rw, ro);
         let values = Vec::from_iter(rw.values().map(String::as_str));
-        assert_eq!(values, ["wait", "off", "off", "16777216", "off", "500ms", "off"]);
+        assert_eq!(values, ["wait", "1s", "off", "16777216", "off", "500ms", "off"]);
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Cluster {
             .map(|node| Arc::new(DataDir::open(&files.path().join(node.to_string())).unwrap()))
             .collect();
         let mut history = History::default();
-        let members = open_members(&dirs, &mut history, 0, needed, true);
+        let members = open_members(&dirs, &mut history, 0, needed, QuorumChange::None);
         let (writes, trace) = (Vec::new(), Vec::new());
         let (attached, gone) = (Set::new(), Set::new());
         let lists = vec![List::default(); NODES];
@@ -52,7 +52,7 @@ impl Cluster {
     fn start_epoch(&mut self, rw: usize) {
         self.rw = rw;
         self.attached.clear();
-        self.members = open_members(&self.dirs, &mut self.history, rw, self.needed, true);
+        self.members = open_members(&self.dirs, &mut self.history, rw, self.needed, QuorumChange::None);
     }
 
     fn persist(&mut self, node: usize, list: &List) {
@@ -165,7 +165,7 @@ fn open_members(
     history: &mut History,
     rw: usize,
     needed: usize,
-    is_same_mode: bool,
+    change: QuorumChange,
 ) -> Members {
     let epoch = history.epoch().next();
     let (start, node) = (Lsn::new(epoch.get()), dirs[rw].node());
@@ -173,7 +173,7 @@ fn open_members(
     history.0.push(EpochStart { epoch, start, previous_end, previous_chain, lease_ms, node, id: None });
     let Hello { name, address, .. } = hello(dirs, rw);
     let own = Member { node, name, address, counts: false };
-    Members::open(dirs[rw].clone(), own, history, Arc::default(), needed, is_same_mode).unwrap()
+    Members::open(dirs[rw].clone(), own, history, Arc::default(), needed, change).unwrap()
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn f10_a_promotion_that_changes_k_waits_for_the_previous_rw() {
     for node in [1, 2, 1] {
         cluster.follow(node, true);
     }
-    cluster.members = open_members(&cluster.dirs, &mut cluster.history, 1, 1, false);
+    cluster.members = open_members(&cluster.dirs, &mut cluster.history, 1, 1, QuorumChange::Mode);
     let counted_after = [2, 0].map(|node| {
         cluster.follow(node, true);
         counted(&cluster.members.list(), cluster.dirs[1].node()).count()

@@ -4,10 +4,11 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
+use headwater_failover::commit_mode::EpochMode;
 use headwater_node::config::Common;
 use headwater_node::{Host, Operation, Read, Reply};
 use headwater_protocol::Consistency::{AtLeast, Bounded, Eventual, Strong};
-use headwater_protocol::{CommitMode, LastRecord, Seqno, ShardName};
+use headwater_protocol::{CommitChoice, CommitMode, LastRecord, Seqno, ShardName};
 use headwater_wal::{DataDir, EpochOptions, LogIdentity, LogState};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
@@ -32,7 +33,12 @@ fn with_rw(log: LogState, commit: CommitMode, test: impl FnOnce(&Host, &AtomicBo
     let common = Common { http_listen, rdma, ready_file, ..Common::new("rw", "127.0.0.1:0") };
     let (host, server, _) = Host::start(common).unwrap();
     let (ring_bytes, entry_bytes_max) = (bytesize::ByteSize::kib(64), bytesize::ByteSize::kib(1));
-    let config = Config { commit, ring_bytes, entry_bytes_max, ..Config::default() };
+    let config = Config {
+        plan: EpochMode::chosen(CommitChoice::Fixed(commit), 1).into(),
+        ring_bytes,
+        entry_bytes_max,
+        ..Config::default()
+    };
     let options = EpochOptions::new(config.lease, Instant::now());
     let has_lease = Arc::new(AtomicBool::new(true));
     let flag = has_lease.clone();

@@ -15,7 +15,7 @@ use super::*;
 use crate::authority::Authority;
 use crate::lease::leader::Fence;
 use crate::lease::quorum::QuorumLease;
-use crate::membership::members::Members;
+use crate::membership::members::{Members, QuorumChange};
 use crate::replication::replicas::Replica;
 use crate::write::response::Responder;
 use crate::write::writer::Decided;
@@ -87,7 +87,7 @@ impl Test {
     pub(crate) fn members(&self) -> Arc<Members> {
         let dir = self.wal.dir().clone();
         let own = Member { node: dir.node(), name: "rw".into(), address: "rw:1".into(), counts: false };
-        Members::open(dir, own, self.wal.history(), Arc::default(), 0, true).unwrap().into()
+        Members::open(dir, own, self.wal.history(), Arc::default(), 0, QuorumChange::None).unwrap().into()
     }
 
     /// Attaches an RO that has received the log up to `lsn`.

@@ -20,6 +20,12 @@ pub struct Failover {
     /// The number of ROs that a commit waits for (`received k`); 0 is `local`.
     #[arg(long, default_value_t = 1)]
     pub replicas: u8,
+    /// The commit mode follows the voters instead (F28).
+    #[arg(long, conflicts_with = "replicas", requires = "batched")]
+    pub auto: bool,
+    /// The number of members that an operator removes, without `--force`. They never start again.
+    #[arg(long, default_value_t = 0, requires = "auto")]
+    pub removals: u8,
     /// The number of writes.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(..=8))]
     pub records: u8,
@@ -169,4 +175,12 @@ pub enum Mutant {
     PermitIgnored,
     /// A permit also holds for the member lists of later epochs.
     PermitInherited,
+    /// F21: the members still count after a change of *k*.
+    CountsThroughModeChange,
+    /// F21: the members count before the earlier writes meet the new mode.
+    EarlierWritesNotAwaited,
+    /// F28: a promotion takes a mode that follows the voters for a chosen one, and so may lose writes.
+    LossAccepted,
+    /// F28: a member is removed before the other ROs have its writes.
+    RemovedAtOnce,
 }

@@ -13,8 +13,8 @@ use super::{Event, Failover, Mutant, Set, State};
 pub(super) struct List {
     pub(super) epoch: Epoch,
     revision: u64,
-    ids: Set,
-    counts: Set,
+    pub(super) ids: Set,
+    pub(super) counts: Set,
     /// By id.
     hosts: [u8; Set::CAPACITY],
     /// The epoch of the election permit that is stored with it. An RW that records none passes the previous one on.
@@ -73,7 +73,7 @@ impl Node {
         }
     }
 
-    fn persist_list(&mut self) {
+    pub(super) fn persist_list(&mut self) {
         self.list.revision += 1;
         self.primary.has_list = Set::of(self.id);
         self.primary.counted = membership::counted(&self.list.members(), uuid(self.id)).map(id_of).collect();
@@ -106,18 +106,28 @@ impl Failover {
             return None;
         }
         state.node(ro).list = list;
+        state.node(ro).replicas = state.nodes[rw].replicas;
         if list.counts != list.ids {
-            let rw = state.node(rw);
-            rw.primary.has_list.add(Set::of(id));
-            let has_list = |member: &Member| {
-                rw.primary.has_list.contains(id_of(member.node)) || self.is(Mutant::JoinerCountsAtOnce)
-            };
-            if membership::missing_confirmations(&list.members(), self.replicas.into(), has_list).0 == 0 {
-                rw.list.counts = list.ids;
-                rw.persist_list();
-                state.record(Event::JoinerCounted);
-            }
+            state.node(rw).primary.has_list.add(Set::of(id));
+            self.count_members(state, rw);
         }
         Some(())
+    }
+
+    /// F10. Makes all members count, if enough of them have the list.
+    pub(super) fn count_members(&self, state: &mut State, rw: usize) {
+        let node = &state.nodes[rw];
+        let has_list = |member: &Member| {
+            node.primary.has_list.contains(id_of(member.node)) || self.is(Mutant::JoinerCountsAtOnce)
+        };
+        let replicas = self.replicas_of(node).into();
+        if membership::missing_confirmations(&node.list.members(), replicas, has_list).0 == 0
+            && self.protects_earlier_writes(state, rw)
+        {
+            let node = state.node(rw);
+            node.list.counts = node.list.ids;
+            node.persist_list();
+            state.record(Event::JoinerCounted);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! One host: its disk and its process.
 
+use headwater_failover::authority::{Act, Condition};
 use headwater_failover::follower::Follower;
 use headwater_failover::promise::Promises;
 use headwater_protocol::Epoch;
@@ -68,6 +69,8 @@ pub(super) struct Node {
     /// The number of records that its readers see.
     pub(super) committed: usize,
     pub(super) list: List,
+    /// With `--auto`: the number of ROs that its stored commit mode waits for.
+    pub(super) replicas: u8,
     /// The host of its last RW.
     pub(super) upstream: Option<usize>,
     pub(super) follower: Follower,
@@ -91,6 +94,7 @@ impl Node {
             log: Vec::new(),
             committed: 0,
             list: List::default(),
+            replicas: 0,
             upstream: None,
             follower: Follower::new(Epoch::NONE),
             history: Starts::new(),
@@ -114,6 +118,7 @@ impl Node {
             log: log.to_vec(),
             committed: self.committed.min(self.durable()),
             list: self.list,
+            replicas: self.replicas,
             upstream: self.upstream,
             doubt: self.doubt.filter(|doubt| *doubt >= epoch),
             ..Node::empty(self.id, role)
@@ -135,6 +140,17 @@ impl Node {
 
     pub(super) fn visible(&self) -> &[Record] {
         &self.log[..self.committed]
+    }
+
+    /// Whether this RW may `act`. Its leases can outlast its process, so the model never counts on the end of its epoch.
+    pub(super) fn may(&self, act: Act) -> bool {
+        let holds = |condition| match condition {
+            Condition::Running | Condition::LeaderLease => true,
+            Condition::AcceptsWrites => self.role == Role::Rw,
+            Condition::LogConfirmed => self.is_confirmed(),
+            Condition::QuorumLease => self.primary.has_lease,
+        };
+        act.check(holds).is_ok()
     }
 
     /// W8: an RW serves no reads until its recovered log has committed.

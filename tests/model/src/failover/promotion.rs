@@ -299,7 +299,7 @@ impl Failover {
                 state.oracle.elected_without_permit |= rws.iter().any(|rw| !self.permits_elections(rw));
             }
             // With `local`, a failover loses the writes that a dead RW had shipped to no participant.
-            Mode::Failover if self.replicas == 0 && !choice.lossless => {
+            Mode::Failover if !self.auto && self.replicas == 0 && !choice.lossless => {
                 let on = |hosts: Set| {
                     hosts.iter().flat_map(|host| writes(&state.nodes[host].log).iter()).collect::<Set>()
                 };
@@ -329,6 +329,7 @@ impl Event {
             Refusal::Contested(_) => Some(Event::TermContested),
             Refusal::Forked(..) => Some(Event::ForkRefused),
             Refusal::InDoubt { .. } => Some(Event::DoubtRefused),
+            Refusal::MayLoseWrites(_) => Some(Event::LossRefused),
             Refusal::NotPermitted => Some(Event::NotPermitted),
             _ => None,
         }

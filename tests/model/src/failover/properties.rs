@@ -1,6 +1,7 @@
 //! What must always hold, and what must sometimes happen.
 
 use clap::ValueEnum;
+use headwater_failover::authority::Act;
 use stateright::Property;
 
 use super::node::{Node, Record, Role, writes};
@@ -60,10 +61,11 @@ pub(crate) fn nothing_is_lost(State { nodes, oracle, .. }: &State) -> bool {
 
 pub(crate) fn no_read_is_stale(State { nodes, oracle, .. }: &State) -> bool {
     let is_strong = |node: &Node| {
-        let rw = if node.is_rw() { Some(node) } else { node.rw().map(|rw| &*nodes[rw]) };
-        rw.is_some_and(|rw| {
-            rw.primary.has_lease && rw.is_confirmed() && node.visible().last() >= rw.visible().last()
-        })
+        if node.is_rw() {
+            return node.may(Act::ReadLatest);
+        }
+        let rw = node.rw().map(|rw| &*nodes[rw]);
+        rw.is_some_and(|rw| rw.may(Act::Renew) && node.visible().last() >= rw.visible().last())
     };
     nodes.iter().all(|node| !is_strong(node) || oracle.writes(node.visible()) == oracle.acknowledged)
 }
@@ -195,6 +197,16 @@ events! {
     NotPermitted,
     /// The candidate of a quorum election accepts.
     QuorumElected,
+    /// F28: an RW starts an epoch that waits for more ROs.
+    ModeRaised,
+    /// F28: an RW starts an epoch that waits for fewer ROs.
+    ModeLowered,
+    /// F28: an RW removes a member, and keeps its epoch.
+    MemberRemoved,
+    /// F28: an RW removes its last other voter.
+    ContinuedAlone,
+    /// F28: an attempt would lose writes, and is not forced.
+    LossRefused,
 }
 
 impl Event {

@@ -1,5 +1,7 @@
 //! The path of a record from the RW to its ROs. A step returns `None` if it cannot be taken.
 
+use headwater_failover::authority::{Act, FencedBy};
+
 use super::node::{Record, Role, writes};
 use super::{Event, Failover, Mutant, State};
 
@@ -32,10 +34,12 @@ impl Failover {
         let durable = if self.is(Mutant::ShownUnflushed) { node.log.len() } else { node.durable() };
         let copies = node.primary.counted.iter().filter(|id| usize::from(node.primary.received[*id]) >= next);
         let at_once = self.is(Mutant::RecoveredAtOnce) && !node.is_confirmed();
-        if next > durable || (copies.count() < self.replicas.into() && !at_once) {
+        if next > durable || (copies.count() < self.replicas_of(node).into() && !at_once) {
             return None;
         }
-        state.oracle.acknowledge(writes(&node.log[..next]));
+        if node.may(Act::Acknowledge(FencedBy::Commit)) {
+            state.oracle.acknowledge(writes(&node.log[..next]));
+        }
         if node.log[next - 1].write.is_some() && node.epoch.begins_term() {
             state.record(Event::SuccessorCommitted);
         }
@@ -76,7 +80,9 @@ impl Failover {
             let primary = &state.nodes[rw].primary;
             let confirms =
                 |ro: &usize| usize::from(primary.received[state.nodes[*ro].id]) >= primary.recovered;
-            if state.followers(rw).iter().filter(confirms).count() >= self.replicas.into() {
+            if state.followers(rw).iter().filter(confirms).count()
+                >= self.replicas_of(&state.nodes[rw]).into()
+            {
                 state.node(rw).primary.has_lease = true;
             }
         }

@@ -85,16 +85,21 @@ pub struct State {
     pub(super) records: u8,
     pub(super) crashes: u8,
     pub(super) timeouts: u8,
+    pub(super) removals: u8,
+    /// The hosts of the removed members.
+    pub(super) removed: Set,
     pub(super) accidents: [Option<Accident>; 2],
 }
 
 impl State {
     pub(super) fn new(model: &Failover) -> State {
-        let Failover { records, crashes, timeouts, accident, second_accident, .. } = *model;
+        let Failover { records, crashes, timeouts, removals, accident, second_accident, .. } = *model;
         let accidents = [accident, second_accident];
         let nodes = (0..model.nodes).map(|id| Arc::new(Node::empty(id, Role::Ro))).collect();
         let runs = vec![Run::Waiting; model.promotions.len()];
-        State { nodes, runs, oracle: Oracle::default(), events: 0, records, crashes, timeouts, accidents }
+        let oracle = Oracle::default();
+        let removed = Set::default();
+        State { nodes, runs, oracle, events: 0, records, crashes, timeouts, removals, removed, accidents }
     }
 
     pub(super) fn node(&mut self, host: usize) -> &mut Node {

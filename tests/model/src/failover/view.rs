@@ -5,7 +5,7 @@ use std::hash::Hash;
 use headwater_failover::{NodeRole, NodeView};
 use headwater_protocol::election::{ElectionMethod, ElectionPermit};
 use headwater_protocol::status::{FailoverStatus, LogPosition};
-use headwater_protocol::{CommitMode, Epoch, LastRecord, Lsn};
+use headwater_protocol::{Epoch, LastRecord, Lsn};
 use uuid::Uuid;
 
 use super::node::Node;
@@ -64,7 +64,7 @@ impl State {
         let node = &self.nodes[host];
         let role = (node.is_rw(), node.promises.is_candidate(), node.epoch, node.promises.current().epoch);
         let links = (node.upstream, node.rw(), node.rollback_detected, self.followers(host).len());
-        (host, node.id, role, links, &node.log, node.committed, node.list, node.doubt)
+        (host, node.id, role, links, &node.log, node.committed, node.list, node.replicas, node.doubt)
     }
 }
 
@@ -72,7 +72,7 @@ impl Failover {
     /// The status response of `host`.
     pub(super) fn view(&self, state: &State, host: usize) -> NodeView {
         let node = &state.nodes[host];
-        let mode = if self.replicas == 0 { CommitMode::Local } else { CommitMode::Received(self.replicas) };
+        let mode = self.mode_of(node).mode;
         let mut view = NodeView { id: uuid(node.id), ..NodeView::default() };
         (view.name, view.address, view.advertised) = (address(host), address(host), address(host));
         view.cluster = CLUSTER.into();
@@ -92,6 +92,7 @@ impl Failover {
         view.followers = state.followers(host).len().into();
         view.log = node.failover_status();
         let log = &mut view.log;
+        log.annotations.commit_auto = Some(self.auto && !self.is(Mutant::LossAccepted));
         log.doubt.take_if(|_| self.is(Mutant::DoubtHidden));
         if self.is(Mutant::PermitInherited) && node.list.permit.is_some() {
             log.annotations.election_permit = Some(permit(node.list.epoch));

@@ -7,7 +7,10 @@ use clap::ValueEnum;
 use fastrand::Rng;
 use headwater_protocol::CommitMode;
 
-/// The modes to draw from. The default and the recommended one are the most likely.
+/// What `auto` means for the three simulated nodes.
+pub(super) const AUTO_MODE: CommitMode = CommitMode::Flushed(1);
+
+/// The modes to draw from. Those of `auto` for one voter and for three are the most likely.
 pub(super) const COMMIT_MODES: [CommitMode; 12] = {
     use CommitMode::{Applied, Flushed, Local, Received};
     [
@@ -65,8 +68,10 @@ pub(super) enum Feature {
     Move,
     /// The cluster is replaced by a restore of its archive, or of one data directory
     Restore,
-    /// Every node has `election_timeout`; without `etcd`, the voters then start elections themselves
+    /// No node has `election_timeout` off; without `etcd`, the voters then start elections themselves
     ElectionTimeout,
+    /// No node has the setting `commit`, and the cluster shrinks to one voter and grows again while nodes crash
+    AutoMode,
 }
 
 /// When a seed can have a feature.
@@ -97,6 +102,7 @@ impl Feature {
             ClusterRollback => Rule { needs: &[Offload], excludes: &[FormatUpgrade], ..often(50) },
             Damage => Rule { needs_replicas: true, ..often(35) },
             ElectionTimeout => Rule { needs_replicas: true, ..often(50) },
+            AutoMode => Rule { needs: &[ElectionTimeout], needs_replicas: true, ..often(70) },
         }
     }
 }
@@ -128,6 +134,9 @@ impl Features {
         if enabled.iter().any(|feature| feature.rule().needs_replicas) {
             modes.retain(|mode| mode.replicas() > 0);
         }
+        if enabled.contains(&Feature::AutoMode) {
+            modes.retain(|mode| *mode == AUTO_MODE);
+        }
         let commit = commit.unwrap_or(modes[chance.usize(..modes.len())]);
         if !COMMIT_MODES.contains(&commit) {
             return Err(format!("the commit mode `{commit}` needs more than the two simulated ROs"));
@@ -154,6 +163,9 @@ impl Features {
         }
         if rule.needs_replicas && self.commit.replicas() == 0 {
             return Err(format!("the feature `{feature}` needs a commit mode that waits for an RO"));
+        }
+        if feature == Feature::AutoMode && self.commit != AUTO_MODE {
+            return Err(format!("the feature `{feature}` needs the commit mode `{AUTO_MODE}`"));
         }
         Ok(())
     }

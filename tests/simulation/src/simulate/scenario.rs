@@ -16,6 +16,7 @@ mod workload;
 mod liveness;
 mod procedures;
 mod read_leases;
+mod resize;
 mod retention;
 mod settings;
 mod shared_storage;
@@ -195,6 +196,9 @@ impl Cluster {
             self.spawn(node);
         }
         self.heal().await?;
+        if self.has(Feature::AutoMode) {
+            self.until_auto_mode().await?;
+        }
         if self.has(Feature::ClusterRollback) {
             self.roll_back_cluster().await?;
         } else {
@@ -295,6 +299,9 @@ impl Cluster {
             if turn < plan.accidents {
                 self.inject_accident(load, turn == 0).await?;
                 load.writes(10).await;
+                if self.has(Feature::AutoMode) {
+                    self.resize(load).await.map_err(|why| format!("resize: {why}"))?;
+                }
                 self.recover_application(load).await?;
             }
         }

@@ -33,7 +33,7 @@ async fn assert_only_a_command_promotes(cluster: &mut Cluster) {
     tokio::time::sleep(Duration::from_secs(4)).await;
     for ro in &cluster.ros {
         let status = ro.status().await;
-        assert!(status.role == Role::Ro && status.pledged <= FIRST, "{status:#?}");
+        assert!(status.role == Role::Ro && status.pledged < FIRST.next_term(), "{status:#?}");
     }
     cluster.ros[0].cli("promote").expect_json(0).await;
     cluster.rw.start().await;
@@ -43,7 +43,7 @@ async fn assert_only_a_command_promotes(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn local_is_refused_until_the_nodes_restart_without_the_setting() {
+async fn f25_local_is_refused_while_the_absent_voters_could_elect() {
     let mut cluster = Cluster::stopped(&["shm", "tcp"]);
     cluster.rw.set_flags(&[("commit", "local"), ENDLESS_TIMEOUT]).spawn();
     assert!(!cluster.rw.exited().await.success());
@@ -51,24 +51,40 @@ async fn local_is_refused_until_the_nodes_restart_without_the_setting() {
 
     cluster.set_all(&[FLUSHED, ENDLESS_TIMEOUT]).start_all().await;
     cluster.until_all_count().await;
-    let load = start_load(&cluster).await;
+    cluster.ros.iter_mut().for_each(Node::kill);
+    cluster.rw.until("no RO is attached", |rw| rw.replicas.is_empty()).await;
     let (code, refusal) = cluster.rw.cli("commit-mode local").json().await;
-    assert!(code != 0 && refusal.to_string().contains("election_timeout"), "{code}: {refusal}");
+    assert!(code != 0 && refusal.to_string().contains("could elect"), "{code}: {refusal}");
     assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "flushed 1");
 
-    for node in cluster.ros.iter_mut().chain([&mut cluster.rw]) {
-        node.shut_down().await;
-        node.unset("election-timeout").start().await;
-    }
-    until_all_follow(&cluster, FIRST).await;
+    cluster.ros[0].start().await;
+    cluster.ros[0].attached().await;
     cluster.rw.cli("commit-mode local").expect_json(0).await;
-    assert_eq!(cluster.rw.cli("commit-mode").expect_json(0).await["commit"], "local");
+    cluster.ros[1].start().await;
+    let load = start_load(&cluster).await;
 
-    // The stored mode overrides the `commit` setting, so the node starts.
+    // The stored mode overrides the `commit` setting.
     cluster.rw.shut_down().await;
-    cluster.rw.set_flags(&[ENDLESS_TIMEOUT]).start().await;
+    cluster.rw.start().await;
     until_reported(&cluster.rw).await;
     finish(&cluster, load).await;
+}
+
+/// The RW's next epoch never reaches the ROs, so only the withdrawal keeps them from electing.
+#[tokio::test(flavor = "multi_thread")]
+async fn f25_voters_that_miss_the_change_to_local_elect_no_rw() {
+    let mut cluster = start(&[FLUSHED, ENDLESS_TIMEOUT, ("lease", "3s")]).await;
+    let mut command = cluster.rw.cli("commit-mode local").spawn();
+    cluster.rw.logged("changing the commit mode").await;
+    cluster.rw.kill();
+    command.kill();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for ro in &cluster.ros {
+        let status = ro.status().await;
+        assert!(status.role == Role::Ro && status.pledged <= FIRST, "{status:#?}");
+    }
+    cluster.rw.start().await;
+    until_all_follow(&cluster, FIRST).await;
 }
 
 /// Each change silences the RW for 1.25 leases, which is longer than the timeout.
@@ -88,14 +104,15 @@ async fn f21_a_change_of_the_commit_mode_starts_no_election() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_default_mode_local_is_reported_and_allows_no_election() {
-    let mut cluster = start(&[("election-timeout", "500ms")]).await;
+async fn a_chosen_local_is_reported_and_allows_no_election() {
+    let mut cluster = start(&[FLUSHED, ("election-timeout", "3s")]).await;
+    cluster.rw.cli("commit-mode local").expect_json(0).await;
     until_reported(&cluster.rw).await;
     assert_only_a_command_promotes(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_rw_without_the_setting_is_reported_and_allows_no_election() {
+async fn an_rw_with_the_setting_off_is_reported_and_allows_no_election() {
     let mut cluster = Cluster::start(&[FLUSHED], &[]).await;
     for transport in ["shm", "tcp"] {
         cluster.add_ro_with(transport, &[FLUSHED, ("election-timeout", "500ms")]).await;

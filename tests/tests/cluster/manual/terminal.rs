@@ -126,8 +126,8 @@ impl Terminal {
 
     /// Runs `headwater dev` as if it had its own terminal, and waits until it names the RW. Its output is in ~/.dev.
     pub(super) async fn start_dev(&mut self, command: &str) {
-        // The tests share a machine, which can pause a node for longer than the recommended election timeout.
-        let settings = super::read("crates/cli/src/init/recommended.toml").replace("\"1s\"", "\"30s\"");
+        // The tests share a machine, which can pause a node for longer than the default election timeout.
+        let settings = super::read("crates/cli/src/init/recommended.toml") + "election_timeout = \"30s\"\n";
         let dir = self.dir.path().join(command.split_once("--dir ").map_or("headwater-dev", |(_, dir)| dir));
         fs::create_dir(&dir).unwrap();
         fs::write(dir.join("node.toml"), settings).unwrap();

@@ -144,7 +144,10 @@ impl Cluster {
             self.rest(0..pause_ms_max).await;
             self.spawn(node);
         }
-        let rw = heal_until_stable(self, Recovery::Unattended).await?;
+        let mut rw = heal_until_stable(self, Recovery::Unattended).await?;
+        if self.has(Feature::AutoMode) {
+            rw = self.until_auto_mode().await?;
+        }
         let report = self.nodes[rw].status().await;
         let commit = report.commit;
         if commit != Some(self.features.commit) {

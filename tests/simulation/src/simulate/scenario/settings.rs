@@ -48,6 +48,8 @@ impl Cluster {
         }
         if self.has(Feature::ElectionTimeout) {
             set("election-timeout", format!("{}ms", ELECTION_TIMEOUT.as_millis()));
+        } else {
+            set("election-timeout", "off".into());
         }
         set("evict-above", self.evict_above(like).into());
         if let Some(archive) = &self.site.archive {

@@ -52,7 +52,7 @@ impl Site {
             etcd_host: Hosts::Original.etcd(),
             name_prefix: "n",
             has_peers: features.has(Feature::Peers),
-            sets_commit: true,
+            sets_commit: !features.has(Feature::AutoMode),
             archive: features.has(Feature::Archive).then(|| super::shared_storage::ARCHIVE.into()),
             offloads: features.has(Feature::Offload),
         }

@@ -55,12 +55,12 @@ async fn restore_a_data_directory(site: &mut Site) {
     site.assert_healthy().await;
 }
 
-/// A node with the cluster's `commit` setting, but without peers, elections or an archive.
+/// A node without peers, etcd or an archive.
 fn lone_node() -> Node {
     let mut node = Node::cluster(ALONE, 7620, &[("archive", "none"), ("etcd", "off")]).remove(0);
     node.set("data_dir", ALONE).set("listen", ALONE_ADDRESS).set("peers", ALONE_ADDRESS);
-    let flag = Section::new("backup.md", "Commit mode").code("--election-timeout off");
-    node.set("election_timeout", flag.split_once(' ').unwrap().1);
+    // Alone, it would report that the site's election timeout has no effect.
+    node.set("election_timeout", "off");
     node
 }
 
@@ -86,13 +86,14 @@ async fn use_a_restored_node_alone(site: &mut Site) {
     let restore = format!("headwater restore {ARCHIVE} --to {ALONE}");
     let mode = section.code("flushed 1");
     let (flag, local) = section.code("--commit local").split_once(' ').unwrap();
-    let mut node = lone_node();
-    node.set(flag.trim_start_matches('-'), local);
 
     let data = site.data_so_far().await;
     site.until_archived().await;
-    assert!(site.run(&restore).await.contains(mode));
-    serve_alone(site, node.clone(), &data, async |_| {}).await;
+    assert!(site.run(&restore).await.contains("The commit mode is auto"));
+    serve_alone(site, lone_node(), &data, async |_| {}).await;
+
+    let mut node = lone_node();
+    node.set(flag.trim_start_matches('-'), local);
 
     site.run(&format!("{} '{mode}'", section.code("headwater commit-mode"))).await;
     site.assert_recovered().await;

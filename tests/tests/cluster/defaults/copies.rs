@@ -1,0 +1,69 @@
+//! Copied and restored data directories.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use headwater_tests::kit::cli;
+
+use super::*;
+
+/// Writes an entry on a lone RW, stops it, and returns a copy of its directory.
+async fn copy_prototype(cluster: &mut Cluster) -> PathBuf {
+    cluster.rw.start().await;
+    cluster.rw.cli("append s prototype").expect_json(0).await;
+    cluster.rw.shut_down().await;
+    let copy = cluster.dir.path().join("copy");
+    assert!(Command::new("cp").arg("-a").args([&cluster.rw.data_dir(), &copy]).status().unwrap().success());
+    copy
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_copied_prototype_grows_into_a_cluster() {
+    for flags in [&[][..], &[("commit", "flushed 1")]] {
+        let mut cluster = stopped(2);
+        let copy = copy_prototype(&mut cluster).await;
+        let peers = cluster.addresses();
+        cluster.rw.set("data-dir", copy.display());
+        cluster.set_all(&[("peers", &peers)]).set_all(flags).nodes_mut().for_each(Node::spawn);
+        let rw = until_mode(cluster.nodes(), Flushed(1)).await;
+        assert_eq!(rw.cli("append s production").expect_json(0).await["seqno"], 1);
+        assert!(rw.status().await.write_losses.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_copy_from_before_the_cluster_grew_does_not_serve_alone() {
+    let mut cluster = stopped(2);
+    let copy = copy_prototype(&mut cluster).await;
+    let peers = cluster.addresses();
+    cluster.set_all(&[("peers", &peers)]).nodes_mut().for_each(Node::spawn);
+    until_mode(cluster.nodes(), Flushed(1)).await.cli("append s later").expect_json(0).await;
+    cluster.nodes_mut().for_each(Node::kill);
+
+    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    fs::rename(copy, cluster.rw.data_dir()).unwrap();
+    cluster.rw.spawn();
+    cluster.rw.logged("waiting for a peer").await;
+    cluster.ros.iter_mut().for_each(Node::spawn);
+    until_mode(cluster.nodes(), Flushed(1)).await;
+    assert_eq!(cluster.rw.cli("append s last").expect_json(0).await["seqno"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f28_a_restore_of_two_voters_serves_alone() {
+    let mut cluster = stopped(1);
+    let archive = cluster.dir.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    cluster.rw.set("archive", archive.display()).start().await;
+    cluster.ros[0].start().await;
+    until_mode(cluster.nodes(), Flushed(1)).await.cli("append s archived").expect_json(0).await;
+    cluster.rw.shut_down().await;
+    for (name, source) in [("from-archive", archive), ("from-directory", cluster.rw.data_dir())] {
+        let mut restored = Node::rw(cluster.dir.path(), name);
+        let output = cli("restore").arg(source).arg("--to").arg(restored.data_dir()).run().await;
+        assert!(output.expect_code(0).stdout.contains("The commit mode is auto"));
+        restored.with_default_failover().start().await;
+        assert_eq!(restored.cli("append s alone").expect_json(0).await["seqno"], 1);
+    }
+}
