@@ -115,7 +115,7 @@ impl Client {
 }
 
 /// Whether `rw` commits in its mode, and each member among the responding `nodes` would continue with it.
-fn is_established(rw: &NodeStatus, nodes: &[NodeStatus]) -> bool {
+pub(crate) fn is_established(rw: &NodeStatus, nodes: &[NodeStatus]) -> bool {
     let is_local = rw.commit == Some(CommitMode::Local);
     let knows_mode =
         |member: &Member| nodes.iter().all(|node| node.node != member.node || node.commit == rw.commit);

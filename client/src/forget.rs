@@ -3,9 +3,11 @@
 use std::slice;
 
 use headwater_protocol::order::Order;
+use headwater_protocol::replication::Member;
 use headwater_protocol::status::{NodeStatus, Role};
 use tokio::time::{Instant, timeout_at};
 
+use crate::durability::is_established;
 use crate::{Client, ClientError, ControlPlane, member_address, no_route};
 
 impl Client {
@@ -34,7 +36,12 @@ impl Client {
         let left = expires.saturating_duration_since(Instant::now());
         self.command(&address, &Order::Forget { node, force }, left).await?;
         let is_removed = |rw: &NodeStatus| rw.members.nodes.iter().all(|member| Some(member.node) != id);
-        self.until_reconfigured(&before, is_removed, |_, _| true).await.map(drop)
+        // A new epoch commits only once every member has its list, so there is nothing to wait for while one is absent.
+        let is_complete = |rw: &NodeStatus, nodes: &[NodeStatus]| {
+            let responds = |member: &Member| nodes.iter().any(|node| node.node == member.node);
+            rw.epoch == before.epoch || !rw.members.nodes.iter().all(responds) || is_established(rw, nodes)
+        };
+        self.until_reconfigured(&before, is_removed, is_complete).await.map(drop)
     }
 
     /// The address and status of the RW with the latest epoch.

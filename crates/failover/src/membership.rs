@@ -60,9 +60,12 @@ pub fn plan_removal(commit: EpochMode, members: usize, attached: usize, is_force
     let remaining = members - 1;
     let replicas = usize::from(commit.mode.replicas());
     let next = if commit.is_auto { EpochMode { mode: auto_mode(remaining), ..commit } } else { commit };
+    // The reconciler would lower the mode right after the removal, so one step does both.
+    let lowers_mode = next.mode.replicas() < commit.mode.replicas() && attached + 1 == remaining;
+    let is_too_small = commit.is_auto && remaining <= replicas;
     if is_forced && attached < replicas {
         Removal::InNextEpoch(next)
-    } else if !commit.is_auto || remaining > replicas {
+    } else if !lowers_mode && !is_too_small {
         Removal::AfterCatchUp
     } else if next.mode.replicas() == 0 {
         Removal::IfDown(next)

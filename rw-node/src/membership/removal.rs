@@ -49,15 +49,13 @@ impl Rw {
             return refused(format!("{} is the RW; run `headwater switchover` first", member.name));
         }
         self.remove_member(member, is_forced, deadline).await?;
-        if self.next_epoch().is_some() {
-            return Ok(());
-        }
         self.await_distribution(&format!("{} was removed", member.name), deadline).await
     }
 
     /// Waits until all attached members have the list that records the `change`.
     pub(crate) async fn await_distribution(&self, change: &str, deadline: Instant) -> Result<(), Error> {
-        while !self.attacher.members.outdated().is_empty() {
+        // If this node starts another epoch, its ROs get the list when they attach again.
+        while !self.attacher.members.outdated().is_empty() && self.next_epoch().is_none() {
             if Instant::now() >= deadline || self.stop.is_stopped() {
                 let why = format!("{change}, but not all attached ROs have the new member list yet");
                 return Err(Error::Unknown(why));

@@ -19,7 +19,7 @@ async fn f28_five_voters_shrink_to_one_without_a_flag() {
         let rw = named(&mut cluster, &rw);
         rw.until("the RO has detached", |rw| rw.replicas.iter().all(|ro| ro.name != leaving)).await;
         rw.cli(&format!("forget {leaving}")).expect_json(0).await;
-        rw.until("the mode has followed", |rw| rw.commit == Some(after)).await;
+        assert_eq!(rw.status().await.commit, Some(after));
         gone.push(leaving);
     }
     let last = cluster.nodes_mut().find(|node| !gone.iter().any(|name| name == node.name())).unwrap();
@@ -78,7 +78,9 @@ async fn f28_the_survivor_of_three_voters_continues_alone_only_by_force() {
     named(&mut cluster, &rw).kill();
     let survivor = named(&mut cluster, &survivor);
     survivor.cli("promote --force").expect_json(0).await;
-    fail(survivor, &format!("--deadline 1s forget {rw}"), "--force").await;
+    let client = survivor.unrecorded_client().await.with_deadline(Duration::from_secs(3));
+    let refusal = client.forget(&rw).await.unwrap_err().to_string();
+    assert!(refusal.contains("--force"), "{refusal}");
     fail(survivor, "commit-mode local", "--force").await;
     survivor.cli(&format!("forget --force {rw}")).expect_json(0).await;
     survivor.cli(&format!("forget {ro}")).expect_json(0).await;
