@@ -133,6 +133,11 @@ impl Authority {
         self.leader_lease.as_ref().is_none_or(|lease| lease.has_key())
     }
 
+    /// Whether this epoch has started with a permit for elections.
+    pub(crate) fn permits_elections(&self) -> bool {
+        self.permits_elections
+    }
+
     /// For monitoring only.
     pub(crate) fn is_quorum_lease_expired(&self) -> bool {
         self.quorum_lease.is_expired()

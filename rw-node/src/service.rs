@@ -74,6 +74,8 @@ pub(crate) struct Rw {
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
     pub(crate) commit: EpochMode,
+    /// Held during `headwater commit-mode`, so that no command depends on another's unfinished withdrawal (F25).
+    pub(crate) changing_mode: tokio::sync::Mutex<()>,
     /// The change for which this RW is ending its epoch (F21, F28).
     pub(crate) next_epoch: OnceLock<EpochPlan>,
 }

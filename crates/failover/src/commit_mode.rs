@@ -65,7 +65,7 @@ impl EpochMode {
 
     /// F28. The mode to which the RW changes once all `voters` have caught up.
     ///
-    /// That is never `local`. A cluster whose `peers` have yet to join has one voter too, and must wait for them.
+    /// That is never `local`, because a cluster whose `peers` have yet to join has one voter too, and must wait for them.
     pub fn due_change(self, voters: usize) -> Option<EpochMode> {
         let mode = auto_mode(voters);
         (self.is_auto && voters > 1 && mode != self.mode).then_some(EpochMode { mode, ..self })

@@ -47,12 +47,14 @@ fn initial_auto_mode(host: &Host, config: &Config) -> CommitMode {
     auto_mode(startup::count_expected_voters(host, &config.ro).min(2))
 }
 
-/// F17. Replaces the `local` of a copied directory, if the settings show that its cluster may have left that mode since.
+/// F17. Replaces the `local` of a copied directory, if its cluster may have left that mode since.
 pub(crate) fn distrust_copy(host: &Host, config: &Config, dir: &DataDir) -> Result<(), OpenError> {
     if dir.doubt()? != Some(Epoch::MAX) {
         return Ok(());
     }
     let configured = match config.commit_setting.unwrap_or(stored(dir)?.choice()) {
+        // A copy that has discarded its members' addresses is apart from them (F24).
+        CommitChoice::Auto if addresses_to_ask(dir.members()?.nodes.iter(), &[]).len() > 1 => auto_mode(2),
         CommitChoice::Auto => initial_auto_mode(host, config),
         CommitChoice::Fixed(mode) => mode,
     };
@@ -66,11 +68,13 @@ pub(crate) fn distrust_copy(host: &Host, config: &Config, dir: &DataDir) -> Resu
 pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Result<EpochMode, OpenError> {
     let dir = &log.dir;
     let own = own(config, &log.dir)?;
-    // A lone node that has served in `local` continues, because its `peers` may name voters that it has removed.
-    let has_served_alone = dir.commit()? == Some(CommitMode::Local);
-    if own.is_auto && !has_served_alone && dir.members()?.nodes.iter().all(|member| member.node == dir.node())
-    {
-        return Ok(EpochMode { mode: initial_auto_mode(host, config), ..own });
+    let members = dir.members()?;
+    if own.is_auto && members.nodes.iter().all(|member| member.node == dir.node()) {
+        // Its `peers` may name voters that it has removed. If it does not count, a crash has interrupted that removal.
+        let is_alone =
+            dir.commit()? == Some(CommitMode::Local) || members.nodes.iter().any(|own| !own.counts);
+        let mode = if is_alone { auto_mode(1) } else { initial_auto_mode(host, config) };
+        return Ok(EpochMode { mode, ..own });
     }
     let previous = log.identity.history.current().map(|start| start.node).filter(|rw| *rw != dir.node());
     let Some(previous) = previous else { return Ok(own) };
@@ -78,7 +82,6 @@ pub(crate) fn of_next_epoch(host: &Host, config: &Config, log: &LogState) -> Res
     if dir.commit()?.is_none() || !own.weakens(stored.mode) {
         return Ok(own);
     }
-    let members = dir.members()?;
     let others = members.others(dir.node(), &host.address).filter(|member| member.node != previous);
     let others = Vec::from_iter(others);
     let addresses = addresses_to_ask(others.iter().copied(), &host.configured_addresses);

@@ -16,6 +16,7 @@ use headwater_node::config::{
 };
 use headwater_node::memory::Quota;
 use headwater_protocol::election::ElectionMethod;
+use headwater_protocol::replication::LEASE;
 use headwater_protocol::{CommitChoice, CommitMode};
 use headwater_settings::{Given, de, list, switch};
 
@@ -261,10 +262,15 @@ impl Config {
         config.ro.commit_setting = config.commit_setting.and_then(CommitChoice::fixed);
         config.has_election_setting = given.has("election_timeout");
         if !config.has_election_setting {
-            config.election_timeout = config.election_timeout.max(Some(config.rw.lease() * 2));
+            // A lease beyond its range is reported as such.
+            let lease = config.rw.lease().min(*LEASE.end());
+            config.election_timeout = config.election_timeout.max(Some(lease * 2));
         }
         // An RO without a fixed port is started and stopped casually. As a voter, it would stop a lone RW's writes (F28).
-        if program == Program::Ro && !given.has("voter") && config.common.listen.ends_with(":0") {
+        // The settings for commits and elections are of use only to a voter, so they show that it is meant to be one.
+        let is_casual = config.common.listen.ends_with(":0")
+            && !["voter", "commit", "election_timeout", "etcd"].into_iter().any(|setting| given.has(setting));
+        if program == Program::Ro && is_casual {
             config.ro.voter = Switch::Off;
         }
         let method = config.elections().map(|elections| elections.method);

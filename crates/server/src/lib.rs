@@ -406,7 +406,10 @@ impl Node {
                 None,
             ));
         };
-        startup::resolve_lone_copy(&self.host, &self.config.ro, dir)?;
+        // As in F1, only one program waits, so that the others respond to it.
+        if self.program == Program::Rw {
+            startup::resolve_lone_copy(&self.host, &self.config.ro, dir)?;
+        }
         commit_mode::distrust_copy(&self.host, &self.config, dir)?;
         // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
         // commit mode keeps the leader key instead.

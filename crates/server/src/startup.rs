@@ -125,7 +125,7 @@ pub(crate) fn resumes(
     }
     if is_isolated(&own, &host.configured_addresses) {
         warn!(
-            "this copy of the RW knows no member's address; starting as an RO. To join its cluster, set `peers`. To use it apart from that cluster, run `headwater promote`"
+            "this copy of the RW knows no member's address; starting as an RO. To join its cluster, set `peers`. To use it apart from that cluster, run `headwater promote --force`"
         );
         return Ok(false);
     }

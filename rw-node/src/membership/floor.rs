@@ -15,9 +15,13 @@ use crate::service::Rw;
 /// Runs until it is aborted.
 pub(crate) async fn maintain(key: Arc<dyn LeaderKey>, rw: Arc<Rw>) {
     let mut recorded = None;
+    let mut is_first = true;
     loop {
         let due = rw.committer.visible().get();
-        sleep(INTERVAL).await;
+        // The first floor does not wait. It also proves that this RW has no successor, which it needs after a crash (F28).
+        if !std::mem::take(&mut is_first) {
+            sleep(INTERVAL).await;
+        }
         if must_raise(recorded, due, &rw.replicas.log_bounds())
             && key.set_floor(floor_at(&rw.wal, due, false)).await
         {

@@ -151,6 +151,10 @@ impl Replicas {
         self.attached.lock().iter().any(|replica| replica.node == node && !replica.keeps_log)
     }
 
+    pub(crate) fn has_any_non_voter(&self) -> bool {
+        self.attached.lock().iter().any(|replica| !replica.keeps_log)
+    }
+
     /// Whether `node` is attached as a voter, and has reported within `silence_max`.
     pub(crate) fn responds(&self, node: Uuid, silence_max: Duration) -> bool {
         let attached = self.attached.lock();

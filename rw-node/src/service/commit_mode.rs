@@ -30,6 +30,7 @@ impl Rw {
         is_forced: bool,
         deadline: Instant,
     ) -> Result<LastRecord, Error> {
+        let _changing = self.changing_mode.lock().await;
         let members = self.attacher.members.list();
         if let Some(name) = self.attacher.members.first_not_upgraded() {
             return Err(refused(format!(
@@ -41,7 +42,7 @@ impl Rw {
         }
         let next = EpochMode::chosen(choice, members.nodes.len()).pin();
         if next == self.commit.pin() {
-            return self.annotate(|annotations| annotations.commit_pinned = true, deadline).await;
+            return self.clone().annotate(|annotations| annotations.commit_pinned = true, deadline).await;
         }
         if next.mode != self.commit.mode {
             check_change(next.mode, &members, self.tolerance().absent).map_err(refused)?;
@@ -60,7 +61,9 @@ impl Rw {
         let members = &self.attacher.members;
         let list = members.member_list();
         let epoch = self.wal.epoch();
-        let confirmed = if self.committer.is_confirmed() { epoch } else { Epoch::NONE };
+        // A commit proves that an earlier permit is void only if this epoch has never had one.
+        let is_void = self.committer.is_confirmed() && !self.authority.permits_elections();
+        let confirmed = if is_void { epoch } else { Epoch::NONE };
         let permit = list.annotations.election_permit;
         if !voters_may_elect(&list, confirmed) {
             return Ok(());

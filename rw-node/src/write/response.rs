@@ -56,8 +56,7 @@ impl Responder {
     ) -> Handled {
         let Responder { committer, authority } = &**self;
         let mode = requested.unwrap_or(committer.default_mode());
-        let admit = |condition| authority.may_append(mode).map(|()| condition);
-        let condition = match committer.condition(mode, deadline).and_then(admit) {
+        let condition = match authority.may_append(mode).and_then(|()| committer.condition(mode, deadline)) {
             Ok(condition) => condition,
             Err(refused) => return Handled::Now(Reply::Error(refused)),
         };

@@ -12,7 +12,7 @@ use headwater_protocol::CommitMode::{self, Flushed, Local};
 use headwater_protocol::Epoch;
 use headwater_protocol::status::{NodeStatus, ProblemKind, Role};
 use headwater_tests::cluster::{Cluster, Node, eventually};
-use headwater_tests::kit::{ClusterExt, NodeExt, assert_head, shard};
+use headwater_tests::kit::{ClusterExt, NodeExt, assert_head, cli, shard};
 
 use crate::fixtures::failover::append;
 
@@ -134,6 +134,22 @@ async fn f28_peers_that_vote_get_the_first_write() {
         assert_eq!((status.epoch, status.commit), (Epoch::new(1), Some(mode)));
         append(&cluster.client().await, "first").await;
     }
+}
+
+/// A restored node starts without waiting for its peers, so it learns only later that none of them votes.
+#[tokio::test(flavor = "multi_thread")]
+async fn f28_a_restored_node_waits_for_its_peers_until_they_turn_out_to_be_non_voters() {
+    let mut cluster = stopped(1);
+    cluster.rw.start().await;
+    cluster.rw.shut_down().await;
+    let restored = cluster.dir.path().join("restored");
+    cli("restore").arg(cluster.rw.data_dir()).arg("--to").arg(&restored).run().await.expect_code(0);
+    let peers = cluster.addresses();
+    cluster.rw.set("data-dir", restored.display()).set("peers", peers).start().await;
+    assert_eq!(cluster.rw.status().await.commit, Some(Flushed(1)));
+    cluster.ros[0].set("voter", "off").start().await;
+    cluster.rw.until("it commits alone", |rw| rw.commit == Some(Local)).await;
+    append(&cluster.client().await, "first").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

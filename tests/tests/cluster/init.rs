@@ -224,7 +224,7 @@ fn check_config_finds_what_would_prevent_a_start_and_changes_nothing() {
     assert_eq!(succeeds(check(&valid)).stdout, "the settings are valid\n");
     assert!(succeeds(check(&format!("{valid}archive = 'unmounted'"))).stderr.contains("no such directory"));
     for (text, cause) in [
-        (valid.replace("commit =", "comit ="), "did you mean commit?"),
+        (format!("{valid}comit = 'auto'"), "did you mean commit?"),
         (valid.replace("node.key", "../b/node.key"), "tls_key"),
         (valid.replace("users.toml", "missing.toml"), "missing.toml"),
         (valid.replace("\"data\"", "\"secret\""), "is not a directory"),

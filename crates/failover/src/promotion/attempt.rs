@@ -287,10 +287,11 @@ impl PromotionAttempt {
                 || quorum.is_met_by(trusted.filter(|node| !quorum.may_have_lost_records(node))));
         let (candidate, may_lose_writes) = (candidate.clone(), !is_complete && !is_intact);
         let inherited = self.annotations_of(&quorum.members, promises);
-        // F28. Only an operator who has chosen the commit mode has accepted what it can lose.
+        // F28. Only an operator who has chosen the commit mode has accepted what it can lose. A cluster without a mode was
+        // restored, and has acknowledged nothing.
         if may_lose_writes
             && self.mode != Mode::Forced
-            && self.is_auto(&quorum, &inherited)
+            && quorum.commit.is_some_and(|mode| inherited.is_auto(mode))
             && !self.has_all_that_is_left(&candidate, &quorum, promises)
         {
             return Err(Refusal::MayLoseWrites(candidate.node.name));
@@ -310,14 +311,6 @@ impl PromotionAttempt {
         })
     }
 
-    /// Whether the commit mode follows the voters. A cluster without a mode was restored, and has acknowledged nothing.
-    fn is_auto(&self, quorum: &Quorum, annotations: &Annotations) -> bool {
-        // Where no RW has recorded it, a node's setting shows that the mode was chosen.
-        let has_setting = self.survey.nodes.iter().any(|node| node.log.commit_setting.is_some());
-        let is_chosen = annotations.commit_auto.is_none() && has_setting;
-        quorum.commit.is_some_and(|mode| annotations.is_auto(mode)) && !is_chosen
-    }
-
     /// Whether waiting could reveal no further write: the last RW takes part with its log, and no other node has followed it.
     /// That RW may doubt the end of its log, as after any power loss.
     fn has_all_that_is_left(&self, candidate: &Promise, quorum: &Quorum, promises: &[Promise]) -> bool {
@@ -326,7 +319,10 @@ impl PromotionAttempt {
         let has_promised = promised.clone().any(|node| node.id == rw.id && node.address == rw.address);
         let is_proven =
             |etcd: Evidence| etcd.proves_complete(candidate, self.has_whole_log(candidate, promises));
-        has_promised && (quorum.missing(promised).is_empty() || self.etcd.is_some_and(is_proven))
+        // An absent member may have more than a copy of the RW, even of the same epoch.
+        let is_copy = rw.is_in_doubt(Epoch::MAX);
+        has_promised
+            && (quorum.missing(promised).is_empty() || (!is_copy && self.etcd.is_some_and(is_proven)))
     }
 
     /// E3. For how long the voters have all been silent. They would have fenced the RW by promising that much earlier, provided
@@ -346,6 +342,10 @@ impl PromotionAttempt {
         let mut annotations = Annotations::default();
         for log in nodes.filter(|node| is_same_list(&node.members, list)).map(|node| &node.log) {
             annotations.merge(&log.annotations);
+        }
+        // F28. Where no RW has recorded it, a node's setting shows that the commit mode was chosen.
+        if self.survey.nodes.iter().any(|node| node.log.commit_setting.is_some()) {
+            annotations.commit_auto.get_or_insert(false);
         }
         annotations
     }

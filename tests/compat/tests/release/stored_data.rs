@@ -21,6 +21,7 @@ pub(crate) const NODES: [&str; 3] = ["rw", "ro1", "ro2"];
 pub(crate) fn node(dir: &Path, name: &str) -> Node {
     let settings = &read_json(dir.join("expected.json"))["settings"];
     let mut node = Node::rw(dir, name);
+    node.unset("commit");
     for flag in ["segment-bytes", "ring-bytes", "entry-bytes-max", "checkpoint-bytes"] {
         node.set(flag, settings[flag.replace('-', "_")].as_str().unwrap());
     }

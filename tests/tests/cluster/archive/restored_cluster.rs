@@ -33,6 +33,7 @@ async fn restore_with_history(dir: &Path, flags: &[&str]) -> (Snapshot, Cluster)
 /// Starts the restored RW and two empty ROs, none with a `commit` setting, and then fails over.
 async fn assert_serves(mut cluster: Cluster, flags: &[(&'static str, &str)], expected: &Snapshot) {
     cluster.ros = ["ro0", "ro1"].map(|name| cluster.ro(name, cluster.rw.address(), "tcp")).into();
+    cluster.rw.unset("commit");
     for node in cluster.nodes_mut() {
         flags.iter().for_each(|(flag, value)| _ = node.set(flag, value));
     }

@@ -41,6 +41,20 @@ async fn f28_an_absent_member_delays_the_upgrade_and_no_promotion_loses_a_write(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn f17_a_backup_from_before_the_upgrade_waits_for_its_members() {
+    let mut cluster = never_chosen().await;
+    let dir = cluster.rw.data_dir();
+    let original = dir.with_extension("original");
+    std::fs::rename(&dir, &original).unwrap();
+    assert!(std::process::Command::new("cp").arg("-a").args([&original, &dir]).status().unwrap().success());
+    cluster.rw.start().await;
+    assert_eq!(cluster.rw.status().await.role, Role::Ro);
+    cluster.ros.iter_mut().for_each(Node::spawn);
+    until_mode(cluster.nodes(), Flushed(1)).await;
+    append(&cluster.client().await, "served").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn f28_a_chosen_mode_stays_on_an_rw_without_the_setting_until_the_command() {
     let mut cluster = stopped(2);
     cluster.rw.set("commit", "local");

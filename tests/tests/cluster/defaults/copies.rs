@@ -4,8 +4,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use headwater_tests::kit::cli;
-
 use super::*;
 
 /// Writes an entry on a lone RW, stops it, and returns a copy of its directory.

@@ -65,6 +65,23 @@ async fn f28_a_lone_rw_continues_when_its_voter_returns_as_a_non_voter() {
     assert_head(&cluster.ros[0], "s", 0).await;
 }
 
+/// The next epoch stores the list first, and the mode last.
+#[tokio::test(flavor = "multi_thread")]
+async fn f28_a_crash_does_not_leave_a_removal_half_done() {
+    let mut cluster = start(1, Flushed(1)).await;
+    cluster.ros[0].kill();
+    cluster.rw.shut_down().await;
+    let dir = headwater_wal::DataDir::open(&cluster.rw.data_dir()).unwrap();
+    let mut list = dir.member_list().unwrap();
+    list.members.nodes.truncate(1);
+    list.members.nodes[0].counts = false;
+    dir.set_member_list(&list).unwrap();
+    drop(dir);
+    let peers = cluster.addresses();
+    cluster.rw.set("peers", peers).start().await;
+    assert_eq!(cluster.rw.status().await.commit, Some(Local));
+}
+
 /// The two others could have elected an RW, so the survivor needs an operator's word that they are gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn f28_the_survivor_of_three_voters_continues_alone_only_by_force() {

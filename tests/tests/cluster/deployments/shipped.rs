@@ -115,7 +115,7 @@ impl Network {
             let words = Vec::from_iter(command.leak().split_whitespace());
             let mut node = Node::rw(dir.path(), &host);
             node.run(words[0]).record_in(&history).listen_at(&self.localize("0.0.0.0:7600", &host));
-            node.set("http-listen", "127.0.0.1:0");
+            node.with_default_failover().set("http-listen", "127.0.0.1:0");
             for flag in words[1..].chunks(2) {
                 node.set(flag[0].strip_prefix("--").unwrap(), self.localize(flag[1], &host));
             }

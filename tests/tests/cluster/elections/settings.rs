@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use headwater_protocol::status::{ProblemKind, Role};
-use headwater_tests::cluster::{Cluster, Node, eventually};
+use headwater_protocol::order::Order;
+use headwater_protocol::status::{NodeStatus, ProblemKind, Role};
+use headwater_protocol::{CommitChoice, CommitMode};
+use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually};
 use headwater_tests::kit::{ClusterExt, NodeExt, until_cleared};
 
 use super::{ENDLESS_TIMEOUT, FIRST, FLUSHED, finish, start, start_load, until_all_follow, until_served};
@@ -68,6 +70,26 @@ async fn f25_local_is_refused_while_the_absent_voters_could_elect() {
     cluster.rw.start().await;
     until_reported(&cluster.rw).await;
     finish(&cluster, load).await;
+}
+
+/// The RW still takes the paused ROs for attached, so only the wait for their acknowledgements refuses the commands.
+#[tokio::test(flavor = "multi_thread")]
+async fn f25_a_repeated_command_does_not_depend_on_an_unfinished_withdrawal() {
+    let cluster = start(&[FLUSHED, ENDLESS_TIMEOUT, ("lease", "10s")]).await;
+    cluster.ros.iter().for_each(Node::pause);
+    let direct = cluster.rw.direct().await;
+    let other = cluster.rw.direct().await;
+    let order = Order::SetCommitMode { mode: CommitChoice::Fixed(CommitMode::Local), force: false };
+    let repeat = async {
+        let is_withdrawn =
+            |rw: &NodeStatus| rw.failover.annotations.election_permit.is_some_and(|it| it.epoch < FIRST);
+        cluster.rw.until("it has withdrawn its permit", is_withdrawn).await;
+        other.order(&order, PATIENCE).await
+    };
+    let results = tokio::join!(direct.order(&order, PATIENCE), repeat);
+    assert!(results.0.is_err() && results.1.is_err(), "{results:?}");
+    let status = cluster.rw.status().await;
+    assert_eq!(status.failover.annotations.election_permit.map(|permit| permit.epoch), Some(status.epoch));
 }
 
 /// The RW's next epoch never reaches the ROs, so only the withdrawal keeps them from electing.

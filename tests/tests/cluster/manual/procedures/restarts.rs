@@ -73,9 +73,10 @@ async fn change_the_members(site: &mut Site) {
     site.assert_healthy().await;
     assert!(site.run(section.code("headwater status")).await.contains(site.nodes[new].name()));
     site.stop(new).await;
-    let forget = Section::new("runbooks.md", "Repair replication").code("headwater forget");
+    let forget = section.code("headwater forget NODE");
+    assert!(forget.starts_with(Section::new("runbooks.md", "Repair replication").code("headwater forget")));
     site.until_problem("member-missing").await;
-    site.run(&format!("{forget} {}", site.nodes[new].address())).await;
+    site.run(&forget.replace("NODE", site.nodes[new].address())).await;
     site.assert_recovered().await;
 }
 
