@@ -21,7 +21,7 @@ declare_settings! {
             section: (Failover, 10),
             placeholder: "on|off",
             help: "Whether an RO with a data directory is a member, which counts toward quorums and can \
-                   become the RW [default: on; off for an ro-node without a fixed `listen` port]\n\n\
+                   become the RW; an ro-node without a fixed `listen` port defaults to off\n\n\
                    With off, it only serves reads, and can be added and removed freely. A member that \
                    restarts with off is removed once the other ROs meet the commit mode.\n\n\
                    The settings `commit`, `election_timeout` and `etcd` make on the default, whatever the port.",

@@ -267,6 +267,8 @@ impl State {
         status.absence = self.absence.clone().filter(|absence| absence.epoch >= self.control.epoch());
         status.is_non_voter = !self.is_voter && self.dir.is_some();
         status.annotations = self.annotations.lock().clone();
+        status.rw_is_ending =
+            self.upstream.borrow().as_ref().is_some_and(|link| link.pipeline.is_rw_ending());
         status.commit_setting = self.commit_setting;
         let members = self.seeds.lock().members().clone();
         status.promotion_quorum = Some(Quorum::new(members, self.link_info.lock().commit).promises_min());

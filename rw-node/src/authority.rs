@@ -133,6 +133,11 @@ impl Authority {
         self.leader_lease.as_ref().is_none_or(|lease| lease.has_key())
     }
 
+    /// Whether the epoch is ending.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.stop.is_stopped()
+    }
+
     /// Whether this epoch has started with a permit for elections.
     pub(crate) fn permits_elections(&self) -> bool {
         self.permits_elections

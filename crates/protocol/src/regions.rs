@@ -87,6 +87,8 @@ pub mod log {
     pub const READ_LEASES: u64 = 1 << 62;
     /// A bit of [`AWAITED`]: the RW may delay shipments, unless [`DEMAND`](super::progress::DEMAND) changes (S7).
     pub const PACED: u64 = 1 << 61;
+    /// A bit of [`AWAITED`]: the RW is ending its epoch, and answers no new connection while its clients finish (F14).
+    pub const ENDING: u64 = 1 << 60;
 
     /// XXH3-64 of [`FRESH_LSN`], seeded with the XXH3-64 of [`CLOCK_ECHO`].
     pub fn fresh_checksum(echo_us: u64, lsn: u64) -> u64 {

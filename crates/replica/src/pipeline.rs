@@ -84,6 +84,11 @@ impl ApplyPipeline {
         self.epoch
     }
 
+    /// Whether the RW has announced that it is ending its epoch.
+    pub fn is_rw_ending(&self) -> bool {
+        self.word(log::AWAITED) & log::ENDING != 0
+    }
+
     /// Reads the control words once, then receives and applies what they allow.
     pub(crate) fn step(&self, shards: &ShardLog, positions: &Positions) -> Result<Stepped, ApplyError> {
         let mut inner = self.inner.lock();

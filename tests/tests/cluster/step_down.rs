@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use headwater_protocol::status::Role;
 use headwater_tests::cluster::{Cluster, PATIENCE};
-use headwater_tests::kit::{ClusterExt, NodeExt};
+use headwater_tests::faulty_host::FaultyHost;
+use headwater_tests::kit::{ClusterExt, NodeExt, shard};
 use headwater_tests::promotion::hand_over;
 
 use crate::fixtures::failover::append;
@@ -57,4 +58,23 @@ async fn the_reported_pause_lasts_until_the_new_rw_commits() {
         promoted["without_rw_ms"].as_u64().unwrap() >= (lease_wait + STALL).as_millis() as u64,
         "{promoted}"
     );
+}
+
+/// The RW answers no probe while its clients finish. Here that lasts for as long as its disk hangs.
+#[tokio::test(flavor = "multi_thread")]
+async fn f14_an_rw_tells_its_ros_that_it_is_ending_its_epoch() {
+    let mut cluster = Cluster::stopped(&["tcp", "shm"]);
+    let host = FaultyHost::of(&mut cluster.rw, cluster.dir.path());
+    cluster.start_all().await;
+    assert!(!cluster.ros[0].status().await.failover.rw_is_ending);
+    host.set_disk_hangs(true);
+    let writer = cluster.rw.connect().await;
+    writer.compare_and_set(&shard("s"), None, "x".into(), Duration::from_millis(200)).await.unwrap_err();
+    cluster.rw.until("the write is in the log", |rw| rw.positions.appended > rw.positions.flushed).await;
+    cluster.rw.terminate();
+    for ro in &cluster.ros {
+        ro.until("it has the announcement", |ro| ro.failover.rw_is_ending).await;
+    }
+    host.set_disk_hangs(false);
+    cluster.ros[0].until("the link has ended", |ro| !ro.failover.rw_is_ending).await;
 }

@@ -213,8 +213,9 @@ impl Watchdog {
         if let Some(timeout) =
             self.election_timeout(own).filter(|_| has_worked && fault == Fault::Unreachable)
         {
-            // An RW that has closed its links may be changing the commit mode or stepping down, which silences it.
-            return if own.attached { timeout } else { timeout * 2 + self.lease * 5 / 4 };
+            // An RW is silent while it changes the commit mode or steps down. It announces that, and later closes its links.
+            let may_be_planned = own.log.rw_is_ending || !own.attached;
+            return if may_be_planned { timeout * 2 + self.lease * 5 / 4 } else { timeout };
         }
         if has_worked {
             return if fault == Fault::TooFewFollowers { self.ttl / 2 } else { self.ttl };

@@ -133,6 +133,8 @@ fn f26_the_timeout_runs_from_the_last_contact_with_an_rw_that_permits_it() {
     assert_eq!(suspected_ms(&permitted(3, 1)[1], false), Some(1000));
     // An RW closes its links before it changes the commit mode, and is then silent for 1.25 leases.
     assert_eq!(suspected_ms(&permitted(3, 1)[1], true), Some(2700));
+    let announced = changed(&permitted(3, 1)[1], |ro| log(ro).rw_is_ending = true);
+    assert_eq!(suspected_ms(&announced, false), Some(2700));
     assert_eq!(suspected_ms(&cluster(3, 1)[1], false), Some(5000));
 }
 

@@ -34,6 +34,9 @@ pub struct FailoverStatus {
     /// This RO has a log and `voter` off. It takes part in promotions for as long as it is a member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_non_voter: bool,
+    /// On an attached RO: its RW has announced that it is ending its epoch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rw_is_ending: bool,
     /// On an RO: the time since it finished recovery and began to respond.
     pub recovered_ms_ago: Option<u64>,
     /// On a detached RO: the time since it last heard from an RW, or started (E3).

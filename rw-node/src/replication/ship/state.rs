@@ -153,7 +153,8 @@ impl ShipState {
         let awaited = if replica.keeps_log { committer.awaited() } else { 0 };
         let flags = log::UNORDERED
             | if shipper.grants_read_leases() { log::READ_LEASES } else { 0 }
-            | if is_paced { log::PACED } else { 0 };
+            | if is_paced { log::PACED } else { 0 }
+            | if shipper.authority.is_ending() { log::ENDING } else { 0 };
         let has_new_pace = is_paced != self.is_paced();
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
         let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, committed), now]);

@@ -140,7 +140,7 @@ async fn open_alone(fixture: &str, name: &str) {
         BTreeMap::from_iter(lost.map(|member| (member, stored.node(&format!("ro-for-{member}")))));
     readdress(&node, |member| replacements.get(member).unwrap_or(&node).address().into());
     node.start().await;
-    // In the commit mode `local`, the previous RW needs no member to resume.
+    // A directory that is not known to be a copy can resume in the commit mode `local`.
     if node.status().await.role == Role::Ro {
         promote(&node.client(PATIENCE).await, &Promotion { force: true, ..Promotion::default() }).await;
     }
@@ -195,8 +195,8 @@ async fn each_data_directory_opens_alone() {
 }
 
 #[tokio::test]
-async fn the_cluster_with_default_settings_resumes_with_its_users() {
-    assert_eq!(resume(DEFAULTS).await, "local");
+async fn the_cluster_with_default_settings_resumes_with_its_users_and_waits_for_an_ro() {
+    assert_eq!(resume(DEFAULTS).await, "flushed 1");
 }
 
 #[tokio::test]
