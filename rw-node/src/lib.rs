@@ -587,6 +587,7 @@ fn new_service(
         producers: erasure::ProducerSearch::new(host.runtime.handle().clone()),
         handover: Mutex::default(),
         commit: config.plan.commit,
+        intermission: host.intermission.clone(),
         changing_mode: Default::default(),
         next_epoch: Default::default(),
     })

@@ -12,8 +12,8 @@ use headwater_archive::Archiver;
 use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::quorum::Quorum;
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Operation, Origin, Reply, Service, Stop, Timer,
-    Write, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Intermission, Operation, Origin, Reply, Service,
+    Stop, Timer, Write, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::order::Pledge;
@@ -74,6 +74,7 @@ pub(crate) struct Rw {
     /// The promotion attempt for which this RW is stepping down. There is at most one (F5).
     pub(crate) handover: Mutex<Option<Pledge>>,
     pub(crate) commit: EpochMode,
+    pub(crate) intermission: Intermission,
     /// Held during `headwater commit-mode`, so that no command depends on another's unfinished withdrawal (F25).
     pub(crate) changing_mode: tokio::sync::Mutex<()>,
     /// The change for which this RW is ending its epoch (F21, F28).

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use crate::config::Common;
 use crate::memory::Memory;
-use crate::native::held_port::HeldPort;
+use crate::native::held_port::{HeldPort, Intermission};
 use crate::native::session::Limits;
 use crate::server::{Listener, Server, ServerError, remove_ready_file, write_ready_file};
 use crate::threads::{SMALL_STACK_BYTES, session_threads, start_runtime, start_sessions};
@@ -67,6 +67,8 @@ pub struct Host {
     pub defers_readiness: bool,
     listen: SocketAddr,
     held_port: Mutex<Option<HeldPort>>,
+    /// Lets an RW that starts another epoch keep new clients waiting.
+    pub intermission: Intermission,
 }
 
 impl Host {
@@ -132,6 +134,7 @@ impl Host {
                 defers_readiness: false,
                 listen,
                 held_port: Mutex::default(),
+                intermission: Intermission::default(),
             },
             server,
             endpoints,
@@ -238,7 +241,13 @@ impl Host {
         };
         let listener = reclaimed.map_or_else(|| server.listen(), Ok)?;
         let failed = |source| ServerError::Listen { address: self.listen.to_string(), source };
-        let held = HeldPort::spawn(&listener, role.clone(), self.stop.clone(), self.listener.handle());
+        let held = HeldPort::spawn(
+            &listener,
+            role.clone(),
+            self.stop.clone(),
+            self.intermission.clone(),
+            self.listener.handle(),
+        );
         *self.held_port.lock() = Some(held.map_err(failed)?);
         Ok(listener)
     }

@@ -54,6 +54,7 @@ pub use lease_clock::lease_clock_us;
 pub use limits::{ConnectionPermit, ConnectionPermits, raise_open_files};
 pub use logging::init_logging;
 pub use logging::stderr::{log_lines_dropped, report_fatal};
+pub use native::held_port::Intermission;
 pub use pace::{Sliced, next_slice, pace, slice_is_over, unblock};
 pub use request::current::Current;
 pub use request::feed::{FeedSource, stream_feed};

@@ -145,7 +145,8 @@ async fn the_control_plane_and_the_sessions_do_not_wait_for_each_other() {
     etcd.start().await.unwrap();
 
     // Without an RO that confirms it, the RW is ready only while it renews its etcd leader lease.
-    let first = Node::start(Program::Rw, dir, "first", &["--etcd", &endpoint]).await;
+    // The mode is fixed, because a change would have to wait for the blocked sessions.
+    let first = Node::start(Program::Rw, dir, "first", &["--etcd", &endpoint, "--commit", "local"]).await;
     let first_sessions = first.block_sessions().await;
     sleep(TTL).await;
     for (path, expected) in

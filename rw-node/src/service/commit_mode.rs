@@ -14,6 +14,8 @@ use tracing::info;
 use super::Rw;
 use crate::config::EpochPlan;
 
+/// How long the next epoch may take to start, apart from its lease wait, before new clients are turned away.
+const RESTART_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long the members have to store the withdrawal of a permit. They cannot elect meanwhile.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(3);
@@ -116,6 +118,7 @@ impl Rw {
         }
         self.next_epoch.set(plan).map_err(|_| Error::Stopping)?;
         info!(from = %self.commit.mode, to = %plan.commit.mode, auto = plan.commit.is_auto, "changing the commit mode");
+        self.intermission.announce(self.attacher.welcome.lease() * 5 / 4 + RESTART_MAX);
         self.stop.stop();
         Ok(())
     }

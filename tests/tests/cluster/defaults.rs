@@ -123,6 +123,17 @@ async fn f28_a_node_grows_to_five_voters_under_load_which_survive_two_failures()
     cluster.assert_equal().await;
 }
 
+/// The long lease lengthens the change, so that the command starts during it.
+#[tokio::test(flavor = "multi_thread")]
+async fn f28_a_new_client_of_the_rw_waits_for_a_change_of_the_mode() {
+    let mut cluster = stopped(1);
+    cluster.rw.set("lease", "2s").start().await;
+    cluster.ros[0].start().await;
+    cluster.rw.logged("changing the commit mode").await;
+    cluster.rw.cli("append s during").expect_json(0).await;
+    assert_eq!(cluster.rw.status().await.commit, Some(Flushed(1)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn f28_peers_that_vote_get_the_first_write() {
     for (voter, mode) in [("on", Flushed(1)), ("off", Local)] {

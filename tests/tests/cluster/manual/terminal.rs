@@ -162,7 +162,10 @@ impl Terminal {
     /// Waits until every running RO follows the RW and has its log, and every voter has its member list.
     pub(super) async fn until_replicating(&mut self) {
         self.until("the ROs follow the RW", |nodes| {
-            nodes.iter().find(|node| node.role == Role::Rw).is_some_and(|rw| {
+            // The RW is about to start another epoch if its mode has not followed its voters yet.
+            let is_settled =
+                |rw: &&NodeStatus| rw.problems().iter().all(|it| !it.detail.contains("stays `local`"));
+            nodes.iter().find(|node| node.role == Role::Rw).filter(is_settled).is_some_and(|rw| {
                 nodes.iter().filter(|node| node.role == Role::Ro).all(|ro| {
                     let attached =
                         ro.upstream.as_ref().is_some_and(|link| link.connected && link.lease_ms > 0);

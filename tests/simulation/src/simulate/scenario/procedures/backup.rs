@@ -234,7 +234,9 @@ impl Cluster {
             fs::create_dir(archive).map_err(|error| format!("cannot create an archive: {error}"))?;
         }
         self.site.offloads &= working_archive.is_some();
-        self.site.sets_commit = self.chance.bool() && !self.has(Feature::AutoMode);
+        // An archive does not tell a `local` that came from the setting from `auto`.
+        let needs_setting = self.features.commit == CommitMode::Local;
+        self.site.sets_commit = (self.chance.bool() || needs_setting) && !self.has(Feature::AutoMode);
         let offload_to = working_archive.filter(|_| self.site.offloads && self.chance.bool());
         let disk = PathBuf::from(backup.path("restored"));
         let restored = backup.restore(&disk.join("data"), was_offloaded, offload_to).await;
