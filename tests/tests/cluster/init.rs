@@ -81,7 +81,7 @@ fn the_files_are_safe_by_default_and_secrets_are_private() {
     ] {
         assert_eq!(settings(&host)[key], value);
     }
-    assert!(settings(&host).get("commit").is_none(), "the mode must follow the voters");
+    assert!(!settings(&host).contains_key("commit"), "the mode must follow the voters");
     assert_eq!(fs::read_to_string(host.join("etcd.password")).unwrap(), "sesame");
     for (address, expected) in
         [("db2:1", true), ("db.example:1", true), ("localhost:1", true), ("db1:1", false)]
