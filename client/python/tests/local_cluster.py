@@ -36,7 +36,7 @@ class Cluster:
         self._processes: list[subprocess.Popen[bytes]] = []
         # The RW then changes only when a test says so, and any RO can take over although its port is not fixed.
         for flag, value in [("--commit", "local"), ("--election-timeout", "off"), ("--voter", "on")]:
-            if flag not in flags:
+            if flag not in (given.partition("=")[0] for given in flags):
                 flags += (flag, value)
         self._flags = flags
         self._rw = 0
