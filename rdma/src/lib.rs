@@ -112,6 +112,7 @@ mod announce;
 mod poller;
 mod proof;
 mod read_many;
+mod read_polling;
 mod transfer;
 pub mod shm;
 #[cfg(not(headwater_loom))]
@@ -137,6 +138,7 @@ pub use place::place;
 pub use poller::{BUSY_POLL_MAX, Poller};
 pub use proof::{PROOF_WORDS, ProofError, Stage, proof_export, prove};
 pub use read_many::ReadMany;
+pub use read_polling::{READ_POLL_MAX, ReadPolling};
 pub use region::{Region, RegionError};
 #[cfg(not(headwater_loom))]
 pub use tcp::multiplexed::multiplexed_link;
@@ -292,7 +294,7 @@ pub trait Link: Send + Sync {
     /// Lets the caller's Tokio task receive the results of reads, which saves a thread hand-off for each. Reads then
     /// complete only while the future is polled, and it ends with the link.
     ///
-    /// Only a link from [`tcp::link_on_demand`] returns one: once, and before its first read.
+    /// Only a link from [`tcp::link_on_demand`] or [`multiplexed_link`] returns one: once, and before its first read.
     fn take_receiver(&self) -> Option<Pin<Box<dyn Future<Output = LinkError> + Send + '_>>> {
         None
     }

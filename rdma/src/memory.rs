@@ -165,9 +165,8 @@ pub(crate) fn watch_readable(socket: &TcpStream) -> io::Result<AsyncFd<TcpStream
     Ok(unsafe { AsyncFd::register_with_interest(duplicate, Interest::READABLE) }?)
 }
 
-/// Registers a socket with the current Tokio runtime, for reading and writing, without a further descriptor.
-pub(crate) fn watch(socket: &TcpStream) -> io::Result<AsyncFd<BorrowedFd<'_>>> {
-    let interest = Interest::READABLE | Interest::WRITABLE;
+/// Registers a socket with the current Tokio runtime, without a further descriptor.
+pub(crate) fn watch(socket: &TcpStream, interest: Interest) -> io::Result<AsyncFd<BorrowedFd<'_>>> {
     // SAFETY: the `AsyncFd` borrows the socket, so the descriptor stays open and unchanged until it is dropped.
     Ok(unsafe { AsyncFd::register_with_interest(socket.as_fd(), interest) }?)
 }

@@ -105,6 +105,7 @@ fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> 
         posting: Mutex::default(),
         backlog: None,
         reads: Mutex::default(),
+        has_receiver: AtomicBool::new(false),
         sends: AtomicU64::new(0),
         staged_bytes: AtomicU64::new(0),
     })
@@ -114,13 +115,11 @@ fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> 
 struct TcpLink {
     shared: Arc<Shared>,
     threads: Mutex<Threads>,
-    /// Whether a thread or a task receives the results of reads.
-    has_receiver: AtomicBool,
 }
 
 impl TcpLink {
     fn new(shared: Shared) -> TcpLink {
-        TcpLink { shared: Arc::new(shared), threads: Mutex::default(), has_receiver: AtomicBool::new(false) }
+        TcpLink { shared: Arc::new(shared), threads: Mutex::default() }
     }
 
     fn with_agent_thread(shared: Shared) -> io::Result<TcpLink> {
@@ -135,7 +134,7 @@ impl TcpLink {
     }
 
     fn ensure_receiver(&self) -> io::Result<()> {
-        if self.has_receiver.swap(true, Ordering::Relaxed) {
+        if self.shared.has_receiver.swap(true, Ordering::SeqCst) {
             Ok(())
         } else {
             self.spawn("rdma-answers", responses::run)
@@ -143,6 +142,10 @@ impl TcpLink {
     }
 
     fn send_read(&self, region: RegionId, words: &[usize], read: PendingRead) -> Result<(), LinkError> {
+        // A multiplexed link has no threads, so nothing would receive the response.
+        if self.shared.backlog.is_some() && !self.shared.has_receiver.load(Ordering::Relaxed) {
+            return Err(LinkError::NoSuchRegion { region });
+        }
         self.ensure_receiver().map_err(|error| self.shared.close(CloseReason::Io(Arc::new(error))))?;
         self.shared.send_read(region, words, read)
     }
@@ -172,6 +175,8 @@ struct Shared {
     posting: Mutex<Vec<u64>>,
     backlog: Option<Mutex<Backlog>>,
     reads: Mutex<PendingReads>,
+    /// Whether a thread or a task receives the results of reads.
+    has_receiver: AtomicBool,
     /// For [`LinkStats`].
     sends: AtomicU64,
     staged_bytes: AtomicU64,
@@ -285,7 +290,7 @@ impl Link for TcpLink {
     }
 
     fn take_receiver(&self) -> Option<Pin<Box<dyn Future<Output = LinkError> + Send + '_>>> {
-        if self.has_receiver.swap(true, Ordering::Relaxed) {
+        if self.shared.has_receiver.swap(true, Ordering::SeqCst) {
             return None;
         }
         Some(Box::pin(async { self.shared.close(responses::run_as_task(&self.shared).await) }))

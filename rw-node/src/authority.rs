@@ -10,18 +10,22 @@
 //! | [`Authority::may_acknowledge`] | After the commit | A lease could end while the write waits. |
 //! | [`Authority::may_renew`] | After the clock was read | The renewed lease could outlast the RW's own. |
 //!
+//! A request that lacks only its confirmation first [waits for that](Authority::confirm) (E7).
+//!
 //! A thread that stalls after a check still sends what was true at some moment between the request and the response.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_failover::authority::{Act, Condition, FencedBy};
 use headwater_node::{Reply, Stop};
 use headwater_protocol::commit::{Effect, Outcome};
 use headwater_protocol::{CommitMode, Consistency, Error, Lsn};
 
+use crate::lease::confirmation::Confirmations;
 use crate::lease::leader::Fence;
 use crate::lease::quorum::QuorumLease;
+use crate::lease::renewal::Renewal;
 use crate::write::commit::Committer;
 use crate::write::condition::ros;
 use crate::write::writer::{Basis, Writer};
@@ -31,6 +35,7 @@ pub(crate) struct Authority {
     committer: Arc<Committer>,
     writer: Arc<Writer>,
     quorum_lease: QuorumLease,
+    confirmations: Arc<Confirmations>,
     /// `None` without etcd.
     leader_lease: Option<Arc<Fence>>,
     /// Whether voters may replace this RW without any fence but the quorum lease (F25).
@@ -44,88 +49,143 @@ impl Authority {
         committer: Arc<Committer>,
         writer: Arc<Writer>,
         quorum_lease: QuorumLease,
+        confirmations: Confirmations,
         leader_lease: Option<Arc<Fence>>,
         permits_elections: bool,
         stop: Stop,
     ) -> Authority {
-        Authority { committer, writer, quorum_lease, leader_lease, permits_elections, stop }
+        let confirmations = Arc::new(confirmations);
+        Authority { committer, writer, quorum_lease, confirmations, leader_lease, permits_elections, stop }
     }
 
-    /// `age` is how stale the answer may be.
-    #[inline]
-    fn check(&self, act: Act, age: Duration) -> Result<(), Condition> {
+    /// `age` is how stale the answer may be. `arrival` is that of the request, if `act` needs a confirmation.
+    #[inline(always)]
+    fn check(&self, act: Act, age: Duration, arrival: Option<Instant>) -> Result<(), Condition> {
         act.check(|condition| match condition {
             Condition::Running => !self.stop.is_stopped(),
             Condition::AcceptsWrites => self.writer.accepts_writes(),
             Condition::LogConfirmed => self.committer.is_confirmed(),
             Condition::QuorumLease => self.quorum_lease.holds(age),
+            Condition::Confirmed => arrival.is_some_and(|arrival| self.confirmations.hold(arrival)),
             Condition::LeaderLease => self.leader_lease.as_ref().is_none_or(|lease| lease.holds()),
         })
     }
 
-    /// Whether the state that was read before this call may be served at `consistency`.
+    /// Whether state of any age may be served.
     #[inline]
-    pub(crate) fn may_read(&self, consistency: Consistency) -> Result<(), Error> {
-        let checked = match consistency {
-            Consistency::Strong => self.check(Act::ReadLatest, Duration::ZERO),
-            Consistency::Bounded(age) => self.check(Act::ReadLatest, age),
-            Consistency::AtLeast(_) | Consistency::Eventual => self.check(Act::ReadCommitted, Duration::ZERO),
-        };
-        checked.map_err(|unmet| match unmet {
+    pub(crate) fn may_read_committed(&self) -> Result<(), Condition> {
+        self.check(Act::ReadCommitted, Duration::ZERO, None)
+    }
+
+    /// Whether the state that was read since `arrival` may be served at `consistency`.
+    #[inline]
+    pub(crate) fn may_read(&self, consistency: Consistency, arrival: Instant) -> Result<(), Condition> {
+        match consistency {
+            Consistency::Strong => self.check(Act::ReadLatest, Duration::ZERO, Some(arrival)),
+            Consistency::Bounded(age) => self.check(Act::ReadRecent, age, None),
+            Consistency::AtLeast(_) | Consistency::Eventual => self.may_read_committed(),
+        }
+    }
+
+    /// The error of a read for which the condition `unmet` does not hold.
+    #[cold]
+    pub(crate) fn refusal(&self, unmet: Condition) -> Error {
+        match unmet {
             Condition::Running => Error::Stopping,
             _ => self.behind(unmet),
-        })
+        }
+    }
+
+    /// Whether a strong read that arrived at `arrival` lacks nothing but its confirmation.
+    #[inline]
+    pub(crate) fn awaits_confirmation(&self, arrival: Instant) -> bool {
+        // The first test only spares most reads the others.
+        !self.confirmations.hold(arrival)
+            && self.may_read(Consistency::Strong, arrival) == Err(Condition::Confirmed)
+    }
+
+    /// Waits for the confirmation of a request that arrived at `arrival`. It gives up at `deadline`, or after one lease, so
+    /// that the client can try another node.
+    pub(crate) async fn confirm(&self, arrival: Instant, deadline: Instant) {
+        let lease_end = Instant::now() + self.quorum_lease.duration();
+        self.confirmations.obtain(arrival, deadline.min(lease_end)).await;
+    }
+
+    pub(crate) fn confirmations(&self) -> &Arc<Confirmations> {
+        &self.confirmations
     }
 
     /// Whether a write in `mode` may enter the log. The writer checks again under its lock that it accepts writes.
     #[inline]
     pub(crate) fn may_append(&self, mode: CommitMode) -> Result<(), Error> {
-        self.check(Act::Append(self.fence_of(mode)), Duration::ZERO).map_err(|unmet| match unmet {
+        self.check(Act::Append(self.fence_of(mode)), Duration::ZERO, None).map_err(|unmet| match unmet {
             Condition::QuorumLease => self.behind(unmet),
             _ => not_writable(),
         })
     }
 
-    /// Whether the reply to a write in `mode` may be sent, now that its `basis` has committed.
+    /// Whether the reply to a write in `mode` may be sent, now that its `basis` has committed. `began` precedes its decision;
+    /// a logged write needs none.
     #[inline]
-    pub(crate) fn may_acknowledge(&self, basis: Basis, mode: CommitMode) -> Result<(), Condition> {
+    pub(crate) fn may_acknowledge(
+        &self,
+        basis: Basis,
+        mode: CommitMode,
+        began: Option<Instant>,
+    ) -> Result<(), Condition> {
         let act = match basis {
             Basis::Record => Act::Acknowledge(self.fence_of(mode)),
+            // The ROs that have acknowledged the receipt have thereby confirmed this RW.
+            Basis::Receipt if mode.replicas() >= self.committer.default_mode().replicas() => {
+                Act::Acknowledge(FencedBy::Lease)
+            }
             Basis::State | Basis::Receipt | Basis::Repetition => Act::ReportState,
             Basis::Request => Act::Reject,
         };
-        self.check(act, Duration::ZERO)
+        self.check(act, Duration::ZERO, began)
     }
 
     /// Returns `reply` if it [may be sent](Authority::may_acknowledge), and otherwise the error that replaces it.
     #[inline]
-    pub(crate) fn vouch_for(&self, reply: Reply, basis: Basis, mode: CommitMode) -> Reply {
-        match self.may_acknowledge(basis, mode) {
+    pub(crate) fn vouch_for(
+        &self,
+        reply: Reply,
+        basis: Basis,
+        mode: CommitMode,
+        began: Option<Instant>,
+    ) -> Reply {
+        match self.may_acknowledge(basis, mode, began) {
             Ok(()) => reply,
             Err(unmet) => self.withhold(reply, basis, unmet).into(),
         }
     }
 
-    /// The lease clock value from which a replica's epoch lease may run, if this RW may renew it. `now_us` was read before
-    /// this call, and the renewal is sent with the commit LSN `committed`.
-    pub(crate) fn may_renew(&self, now_us: u64, committed: Lsn) -> Option<u64> {
+    /// The value of a replica's clock from which its epoch lease may run, if this RW may renew that. The replica's `clock_us` and then
+    /// `now_us` were read before this call, and the renewal is sent with the commit LSN `committed`.
+    pub(crate) fn may_renew(
+        &self,
+        renewal: &mut Renewal,
+        clock_us: u64,
+        now_us: u64,
+        committed: Lsn,
+    ) -> Option<u64> {
+        // With `local`, even this instant counts as confirmed.
+        let has_quorum = self.committer.default_mode().replicas() > 0;
+        let confirmed_us = if has_quorum { self.quorum_lease.as_of_us().min(now_us) } else { now_us + 1 };
+        renewal.observe(clock_us, now_us, confirmed_us);
+        let leader_us = self.leader_lease.as_ref().map_or(now_us, |lease| lease.as_of_us(now_us));
         // The replica's lease must not outlast either of the RW's, so it starts with the earlier one.
-        let mut as_of_us = now_us;
-        let mut limit_to = |start_us: u64| {
-            as_of_us = as_of_us.min(start_us);
-            start_us > 0
-        };
+        let echo_us = renewal.echo_us(now_us, confirmed_us, confirmed_us.min(leader_us));
         let checked = Act::Renew.check(|condition| match condition {
             Condition::Running => !self.stop.is_stopped(),
             Condition::AcceptsWrites => self.writer.accepts_writes(),
             // A commit LSN that does not cover the recovered log proves no freshness.
             Condition::LogConfirmed => self.committer.covers_recovered_log(committed),
-            Condition::QuorumLease => limit_to(self.quorum_lease.as_of_us()),
-            Condition::LeaderLease => {
-                self.leader_lease.as_ref().is_none_or(|lease| limit_to(lease.as_of_us(now_us)))
-            }
+            Condition::QuorumLease => confirmed_us > 0,
+            Condition::Confirmed => echo_us.is_some(),
+            Condition::LeaderLease => leader_us > 0,
         });
-        checked.ok().map(|()| as_of_us)
+        checked.ok().and(echo_us)
     }
 
     /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.
@@ -178,6 +238,12 @@ impl Authority {
                 format!("this RW has just started, and needs {needed} to confirm its log")
             }
             Condition::QuorumLease => self.quorum_lease.describe_expiry(),
+            Condition::Confirmed => {
+                let needed = ros(self.committer.default_mode().replicas());
+                format!(
+                    "this RW needs confirmation from {needed}, and may have been superseded; check `headwater status`"
+                )
+            }
             Condition::LeaderLease => "this node lost its etcd leader lease".into(),
         }
     }
@@ -191,7 +257,7 @@ impl Authority {
     #[cold]
     fn withhold(&self, reply: Reply, basis: Basis, unmet: Condition) -> Error {
         let why = self.explain(unmet);
-        if unmet == Condition::QuorumLease {
+        if matches!(unmet, Condition::QuorumLease | Condition::Confirmed) {
             return match basis {
                 Basis::Record => Error::Unknown(format!("the write is in this RW's log, but {why}")),
                 Basis::Repetition => {

@@ -162,6 +162,9 @@ declare_settings! {
         /// Unless `election_timeout` is off: the method by which the RW permits elections (F25).
         #[serde(skip)]
         pub election_method: Option<ElectionMethod> = None,
+        /// The setting `read_lease`: whether strong reads rely on the quorum lease alone (E7).
+        #[serde(skip)]
+        pub trusts_clock: bool = false,
     }
 }
 

@@ -104,6 +104,7 @@ use crate::authority::Authority;
 use crate::config::WhenShort;
 pub use crate::config::{Config, EpochPlan};
 pub use crate::final_state::FinalState;
+use crate::lease::confirmation::Confirmations;
 use crate::lease::leader::Fence;
 pub use crate::lease::leader::{HeldLease, LeaderKey, LeaderLease, LeaseCheck};
 use crate::lease::quorum::QuorumLease;
@@ -239,7 +240,8 @@ pub fn serve_epoch(
     // The timer must outlive the drain, which may wait for a read lease to expire.
     read_lease_timer.abort();
     flusher.stop();
-    detach_replicas(replicas, &attacher.closing, drained);
+    let is_complete = drained && host.control().block_on(committer.commit_close_record());
+    detach_replicas(replicas, &attacher.closing, is_complete);
     drop(ship_threads);
     if let Some(key) = floor_key {
         host.control().block_on(floor::record_end(&*key, wal, acknowledged, next.is_none()));
@@ -332,10 +334,12 @@ fn new_authority(
 ) -> Arc<Authority> {
     let lease = path.wal.history().current().map_or(Duration::ZERO, |epoch| epoch.lease());
     let quorum_lease = QuorumLease::new(config.mode(), path.replicas.clone(), lease, path.wal.recovered());
+    let confirming_voters = if config.trusts_clock { 0 } else { config.mode().replicas() };
     Arc::new(Authority::new(
         path.committer.clone(),
         path.writer.clone(),
         quorum_lease,
+        Confirmations::new(confirming_voters, path.replicas.clone()),
         leader_lease,
         config.election_method.is_some(),
         stop.clone(),
@@ -515,6 +519,7 @@ fn start_replication(
         is_rdma_enabled: Rdma::from(&*host.common.rdma) != Rdma::Off,
         rdma_tos: host.common.rdma_tos,
         shippers: ship_threads.shippers(),
+        sessions: host.runtime.handle().clone(),
         members: parts.members,
         promised_max: Default::default(),
         refused_history: Default::default(),
@@ -645,14 +650,14 @@ struct Closed {
 
 /// Waits for pending writes and appends the close record if all of them commit.
 fn drain_and_close_wal(host: &Host, path: &WritePath) -> Closed {
-    let WritePath { wal, writer, committer, .. } = path;
+    let WritePath { wal, committer, .. } = path;
     // This includes writes whose clients have left. The close record then follows only committed records,
     // so appending it does not wait under the writer lock, which the flusher needs.
     let drained = host.control().block_on(committer.drain());
     let acknowledged = committer.visible().get();
     let last = committer.last();
     if drained {
-        match writer.close() {
+        match committer.close() {
             Ok(end) => info!(%end, "close record written"),
             Err(error) => warn!(%error, "cannot write the close record"),
         }
@@ -664,11 +669,11 @@ fn drain_and_close_wal(host: &Host, path: &WritePath) -> Closed {
     Closed { drained, acknowledged, last }
 }
 
-/// Closes the links. After a complete drain, the ROs first get a grace period to apply the rest of the log.
-fn detach_replicas(replicas: &Replicas, closing: &Stop, drained: bool) {
+/// Closes the links. If the whole log has committed, the ROs first get a grace period to apply the rest of it.
+fn detach_replicas(replicas: &Replicas, closing: &Stop, is_complete: bool) {
     closing.stop();
     replicas.schedule.wake_all();
-    if !drained {
+    if !is_complete {
         // The ROs cannot apply the uncommitted tail, so waiting for them would only time out.
         replicas.close_all();
     }

@@ -7,13 +7,15 @@ mod reads;
 mod writes;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use headwater_archive::Archiver;
 use headwater_failover::commit_mode::EpochMode;
 use headwater_failover::quorum::Quorum;
 use headwater_node::{
-    Counters, FeedSource, Handled, HeadRun, HealthProbe, Intermission, Operation, Origin, Reply, Service,
-    Stop, Timer, Write, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
+    Counters, FeedSource, Handled, HeadRun, HealthProbe, Intermission, Lookup, Operation, Origin, Reply,
+    Service, Stop, Timer, Write, WriteTarget, barrier, stream_changes, stream_entries, stream_feed,
 };
 use headwater_protocol::commit::Outcome;
 use headwater_protocol::order::Pledge;
@@ -93,9 +95,9 @@ impl Service for Rw {
                 effects: Vec::new(),
             })),
             Operation::Watch { .. } | Operation::WatchPrefix { .. }
-                if let Err(error) = self.authority.may_read(Consistency::Eventual) =>
+                if let Err(unmet) = self.authority.may_read_committed() =>
             {
-                self.refuse_read(error).into()
+                self.refuse_read(unmet).into()
             }
             Operation::Watch { shard, from, with_meta } => {
                 Handled::Stream(stream_entries(log.clone(), shard, from, with_meta, account))
@@ -123,11 +125,25 @@ impl Service for Rw {
         Some(WriteTarget::new(self.attacher.welcome.cluster_id, None))
     }
 
+    fn defers_strong_reads(&self, arrival: Instant) -> bool {
+        self.authority.awaits_confirmation(arrival)
+    }
+
+    fn prefetch(&self, _: &mut dyn Iterator<Item = Lookup>, deadline: Instant) -> BoxFuture<'static, bool> {
+        let authority = self.authority.clone();
+        // The reads have arrived by now.
+        let arrival = Instant::now();
+        Box::pin(async move {
+            authority.confirm(arrival, deadline).await;
+            false
+        })
+    }
+
     /// The leases are checked first, as for a barrier: the state then has every write that any RW had acknowledged when
     /// the reads arrived (E3).
     fn serve_heads(&self, heads: &HeadRun<'_>) {
-        let is_current =
-            self.authority.may_read(heads.consistency).is_ok() && self.awaited(heads.consistency).is_none();
+        let is_current = self.authority.may_read(heads.consistency, heads.arrival).is_ok()
+            && self.awaited(heads.consistency).is_none();
         if is_current && let Some(view) = self.log.try_view(heads) {
             self.counters.count_reads(Served::Rw, view.execute(self.committer.visible().get(), Served::Rw).0);
         }

@@ -1,8 +1,9 @@
 //! Transport selection: the best that both sides support, or the configured one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use headwater_protocol::regions::region;
+use headwater_protocol::regions::{following, region};
 use headwater_protocol::replication::{Attach, ReplicationPosition, ToRw, Transport, Welcome};
 use headwater_protocol::status::LogPosition;
 use headwater_rdma::{Link, Region};
@@ -46,6 +47,23 @@ pub struct Attached {
     pub why: String,
     /// Better transports that may become available, best first.
     pub better: Vec<PreferredTransport>,
+    /// `None` unless the RO is a voter.
+    following: Option<Arc<Region>>,
+}
+
+impl Attached {
+    /// Runs `stream`, and meanwhile confirms the RW whenever that asks (E7). The caller must report no promise until this returns.
+    pub fn confirm_during<T>(&self, stream: impl FnOnce() -> T) -> T {
+        let set = |value: u64| {
+            if let Some(region) = &self.following {
+                region.words()[following::IS_FOLLOWING].store(value, Ordering::SeqCst);
+            }
+        };
+        set(1);
+        let end = stream();
+        set(0);
+        end
+    }
 }
 
 /// A better transport that was unavailable, but may become available.
@@ -93,8 +111,10 @@ pub fn attach_to_rw(
         }
     };
     let log_region = opened.region(region::LOG).expect("a link for an attach has a ring buffer").clone();
+    let following = opened.region(region::FOLLOWING).cloned();
     let Opened { link, welcome, keeps, .. } = opened;
-    Ok(Attached { link, log_region, welcome, keeps, why: attempt.why.join("; "), better: attempt.better })
+    let why = attempt.why.join("; ");
+    Ok(Attached { link, log_region, welcome, keeps, why, better: attempt.better, following })
 }
 
 /// One attempt to attach, with the transports that it has passed over.

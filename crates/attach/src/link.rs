@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_protocol::regions::{log, region};
+use headwater_protocol::regions::{following, log, region};
 use headwater_protocol::replication::standby::PROOF_REGION;
 use headwater_protocol::replication::{SILENT_LEASES, STEP_MAX, ToRw, Welcome};
 use headwater_rdma::verbs::{self, Route, Side};
@@ -99,6 +99,10 @@ impl LinkRequest {
         let mut exports = Vec::new();
         if self.has_ring {
             exports.push(ring_export(peer, &handshake.welcome)?);
+        }
+        if self.has_ring && peer.hello.keeps_log {
+            let region = Region::create("headwater-following", following::WORDS)?;
+            exports.push(Export { id: region::FOLLOWING, region, access: Access::Read });
         }
         if matches!(self.message, ToRw::Probe { .. }) {
             exports.push(proof_export(PROOF_REGION)?);

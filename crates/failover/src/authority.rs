@@ -13,6 +13,8 @@ pub enum Condition {
     LogConfirmed,
     /// *k* ROs have confirmed it within one lease. This always holds with `local`.
     QuorumLease,
+    /// *k* ROs have confirmed it since the request arrived, which depends on no clock. This always holds with `local`.
+    Confirmed,
     /// It has the etcd leader lease, or every member confirms it. This always holds without etcd.
     LeaderLease,
 }
@@ -40,7 +42,9 @@ impl FencedBy {
 pub enum Act {
     /// Serve committed state of any age: a weak read or a watch.
     ReadCommitted,
-    /// Serve the newest state: a strong or bounded read.
+    /// Serve state of a limited age: a bounded read. Only a clock can measure that.
+    ReadRecent,
+    /// Serve the newest state: a strong read.
     ReadLatest,
     /// Append a client's write.
     Append(FencedBy),
@@ -55,25 +59,34 @@ pub enum Act {
 }
 
 impl Act {
-    /// What must hold, in the order of the checks.
+    /// What must hold, in the order of the checks. [`Condition::Confirmed`] is last, because only it is worth a wait.
     #[inline]
     pub const fn conditions(self) -> &'static [Condition] {
-        use Condition::{AcceptsWrites, LeaderLease, LogConfirmed, QuorumLease, Running};
+        use Condition::{AcceptsWrites, Confirmed, LeaderLease, LogConfirmed, QuorumLease, Running};
         match self {
             Act::ReadCommitted => &[LogConfirmed],
-            Act::ReadLatest | Act::Renew => &[LogConfirmed, Running, QuorumLease, LeaderLease],
+            Act::ReadRecent => &[LogConfirmed, Running, QuorumLease, LeaderLease],
+            Act::ReadLatest | Act::Renew => &[LogConfirmed, Running, QuorumLease, LeaderLease, Confirmed],
             // An appended write commits and becomes readable, even if its acknowledgement is withheld.
             Act::Append(FencedBy::Commit) => &[LeaderLease, AcceptsWrites],
             Act::Append(FencedBy::Lease) => &[LeaderLease, AcceptsWrites, QuorumLease],
             // No write commits before the recovered log, and the writes in flight complete while the epoch ends.
             Act::Acknowledge(FencedBy::Commit) | Act::Reject => &[LeaderLease],
-            Act::Acknowledge(FencedBy::Lease) | Act::ReportState => &[QuorumLease, LeaderLease],
+            Act::Acknowledge(FencedBy::Lease) => &[QuorumLease, LeaderLease],
+            Act::ReportState => &[QuorumLease, LeaderLease, Confirmed],
         }
     }
 
     /// Fails with the first of its conditions that does not hold.
-    #[inline]
+    #[inline(always)]
     pub fn check(self, mut holds: impl FnMut(Condition) -> bool) -> Result<(), Condition> {
-        self.conditions().iter().copied().find(|condition| !holds(*condition)).map_or(Ok(()), Err)
+        let mut unchecked = self.conditions();
+        while let [condition, rest @ ..] = unchecked {
+            if !holds(*condition) {
+                return Err(*condition);
+            }
+            unchecked = rest;
+        }
+        Ok(())
     }
 }

@@ -19,6 +19,18 @@ pub mod region {
     pub const TIMESTAMPS: u32 = 2;
     /// On the RW: one RO's progress. That RO writes.
     pub const PROGRESS: u32 = 3;
+    /// On a voter: whether it follows the RW of this link. That RW reads.
+    pub const FOLLOWING: u32 = 6;
+}
+
+/// The region by which a voter confirms its RW (E7). A voter of release db3af3b2 has none.
+pub mod following {
+    use super::BELL_WORDS;
+
+    /// 1 while the voter streams this link's log, and otherwise 0. It reports a promise only after it has cleared the word.
+    pub const IS_FOLLOWING: usize = BELL_WORDS;
+    /// The size of the region, in words.
+    pub const WORDS: usize = 512;
 }
 
 /// The log region: control words in the first page, then the ring buffer.
@@ -26,9 +38,9 @@ pub mod region {
 /// The RW posts each shipment in this order. No replica depends on the order in which the writes are placed (S1).
 ///
 /// 1. The log bytes.
-/// 2. The words from `FRESH_LSN` to `FINAL_TAIL`, if a heartbeat is due.
+/// 2. The words from `FRESH_LSN` to `FINAL_TAIL`, if a heartbeat is due or an echo has allowed a renewal.
 /// 3. The words from `EPOCH` to `AWAITED`, in one write.
-/// 4. `CLOCK_ECHO` and `CLOCK`, if a heartbeat is due.
+/// 4. `CLOCK_ECHO` and `CLOCK`, likewise. Only a heartbeat changes `CLOCK`.
 /// 5. The doorbell.
 ///
 /// Over shm and verbs, the RW also writes `FLUSHED` alone as soon as it advances, if that cannot block. Two
@@ -57,7 +69,7 @@ pub mod log {
     /// The number of control words in one write, starting at [`EPOCH`].
     pub const CONTROL_WORDS: usize = 5;
     /// The RO's last reported clock reading, echoed: the epoch lease runs from it (E3, R6). It is reduced by
-    /// the elapsed part of the RW's quorum lease, and is 0 while the RW has none.
+    /// the time since a quorum last confirmed the RW, and is 0 until one has.
     pub const CLOCK_ECHO: usize = EPOCH + CONTROL_WORDS;
     /// The RW's clock in µs when it wrote the clocks, which it does at least every quarter of a lease. The RO
     /// echoes it at once, uninterpreted, to confirm that it follows this RW (E3).
@@ -115,7 +127,7 @@ pub mod state {
 /// | The link's first report | yes |
 /// | A position in [`log::AWAITED`] advances | yes |
 /// | `RECEIVED` has advanced by a quarter of the ring buffer | yes |
-/// | A new [`log::CLOCK`] arrives | the first time |
+/// | A new [`log::CLOCK`] arrives | if less than 3/8 of the epoch lease is left |
 /// | `APPLIED` or `PERSISTED` advances; over tcp and verbs, at most every 2 ms, or 200 ms if paced | no |
 /// | Half a lease has passed | no |
 ///

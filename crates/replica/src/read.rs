@@ -7,7 +7,6 @@
 pub(crate) mod stats;
 pub(crate) mod levels;
 mod pacing;
-pub(crate) mod polling;
 pub(crate) mod queue;
 mod fetcher;
 pub(crate) mod strong;

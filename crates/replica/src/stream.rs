@@ -300,20 +300,22 @@ impl<'a> LogStream<'a> {
         moved.any(|(bit, moved)| moved && awaited >> bit & 1 == 1)
     }
 
-    /// Writes the progress words (S4). Notifies the RW's shipper only if it may be waiting: for the first report, the
-    /// first clock echo, free space in the ring buffer, or an awaited position.
+    /// Writes the progress words (S4). Notifies the RW's shipper only if it may be waiting: for the first report, a
+    /// clock echo while the lease is short, free space in the ring buffer, or an awaited position.
     fn report(&mut self) -> Result<(), LinkError> {
         let positions @ [received, applied, persisted] = self.positions();
         // The echo renews the RW's quorum lease. A promise is acknowledged only after this stream has stopped (E3).
         let words = [received, applied, persisted, lease_clock_us(), self.word(log::CLOCK)];
-        if words[CLOCK_ECHO] != self.reported[CLOCK_ECHO] {
+        let is_new_clock = words[CLOCK_ECHO] != self.reported[CLOCK_ECHO];
+        if is_new_clock {
             self.state.contact.note();
         }
-        let is_first_clock = self.reported[CLOCK_ECHO] == 0 && words[CLOCK_ECHO] != 0;
+        // Near the RW, a heartbeat leaves half a lease. With less, the renewal should not wait for the next one.
+        let needs_renewal = is_new_clock && self.upstream.lease_left_us() < self.upstream.lease_us / 8 * 3;
         self.reported = words;
         let first = self.beat.replace(Instant::now()).is_none();
         let makes_room = received.saturating_sub(self.notified[0]) >= self.ring_bytes / ROOM_PARTS;
-        let rings = first || is_first_clock || makes_room || self.is_awaited();
+        let rings = first || needs_renewal || makes_room || self.is_awaited();
         if rings {
             self.notified = positions;
         }

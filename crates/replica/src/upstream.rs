@@ -10,7 +10,7 @@ use headwater_attach::{Attached, layout};
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
 use headwater_protocol::status::ReadLeaseState;
-use headwater_rdma::{Link, Transport};
+use headwater_rdma::{Link, ReadPolling, Transport};
 use headwater_timestamp::{LamportTimestamp, Layout, Nanos, Stamp, lease_clock_us};
 use thread_local::ThreadLocal;
 use tokio::sync::Notify;
@@ -19,7 +19,6 @@ use crate::apply::Applier;
 use crate::lease::ReadLease;
 use crate::lease::table::ReceivedTable;
 use crate::pipeline::ApplyPipeline;
-use crate::read::polling::Polling;
 use crate::read::queue::{FETCH_WORDS_MAX, ReadQueue};
 
 /// RDMA READs that a queue pair has in flight at most. More would take another round trip.
@@ -49,7 +48,7 @@ pub struct Upstream {
     /// For each of those, the number of its fetch. It is stored after the value, and fetches complete in order.
     fetch_numbers: Box<[AtomicU64]>,
     /// If the link has direct reads: whether they are fast enough for each thread.
-    direct: Option<ThreadLocal<CachePadded<RefCell<Polling>>>>,
+    direct: Option<ThreadLocal<CachePadded<RefCell<ReadPolling>>>>,
     reported_slow: Once,
     /// Over shared memory: the global timestamp that each thread has loaded last.
     loaded: ThreadLocal<CachePadded<LamportTimestamp>>,

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice, Read as _};
 use std::os::fd::BorrowedFd;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_security::Wire;
@@ -19,19 +20,20 @@ use super::backlog::Backlog;
 use super::{Shared, TcpLink, open};
 use crate::error::{CloseReason, Violation};
 use crate::memory::watch;
-use crate::{Access, Export, Link};
+use crate::{Export, Link};
 
 /// After it has received more than this in one call, a link lets the others take a turn.
 const TURN_BYTES: usize = 4096;
 /// Linux's `TC_PRIO_INTERACTIVE`, the highest priority that needs no privilege.
 const RESPONSE_PRIORITY: u32 = 6;
+const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 /// Like [`link`](super::link), but a task on `runtime` executes the peer's frames, and the link ends with that runtime.
 ///
 /// What the socket does not accept at once is copied and kept. The caller must [flush](Link::flush) it before it posts
 /// more, whenever a doorbell rings, and at least every quarter of `silence_max`.
 ///
-/// The link only writes: it treats the peer's readable regions as absent.
+/// The peer's readable regions count as absent until the caller has [taken the receiver](Link::take_receiver).
 pub fn multiplexed_link(
     runtime: &Handle,
     out: Wire,
@@ -45,9 +47,7 @@ pub fn multiplexed_link(
     // S8: responses overtake bulk writes in this host's network queue. Without the priority, the link still works.
     let _ = SockRef::from(shared.agent.socket()).set_priority(RESPONSE_PRIORITY);
     shared.backlog = Some(Mutex::default());
-    shared.peer.retain(|extent| extent.access == Access::Write);
-    let mut link = TcpLink::new(shared);
-    *link.has_receiver.get_mut() = true;
+    let link = TcpLink::new(shared);
     let open = CloseOnDrop(link.shared.clone());
     runtime.spawn(async move {
         let why = serve(&open.0).await;
@@ -67,14 +67,14 @@ impl Drop for CloseOnDrop {
 
 /// Serves both connections until the link ends, and returns the reason.
 async fn serve(shared: &Shared) -> CloseReason {
-    let (agent, out) = match (watch(shared.agent.socket()), watch(shared.out.socket())) {
-        (Ok(agent), Ok(out)) => (agent, out),
-        (Err(error), _) | (_, Err(error)) => return CloseReason::Io(Arc::new(error)),
+    let agent = match watch(shared.agent.socket(), BOTH_WAYS) {
+        Ok(agent) => agent,
+        Err(error) => return CloseReason::Io(Arc::new(error)),
     };
     let Err(why) = tokio::select! {
         biased;
         ended = execute_frames(shared, &agent) => ended,
-        ended = watch_out(shared, &out) => ended,
+        ended = watch_out(shared) => ended,
     };
     why
 }
@@ -146,12 +146,22 @@ async fn respond(
 }
 
 /// Rings the doorbells when `out` has room again, and detects its end.
-async fn watch_out(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> Ended {
+async fn watch_out(shared: &Shared) -> Ended {
+    let register =
+        |interest| watch(shared.out.socket(), interest).map_err(|error| CloseReason::Io(Arc::new(error)));
+    let mut interest = BOTH_WAYS;
+    let mut socket = register(interest)?;
     loop {
-        let mut ready =
-            socket.ready(Interest::READABLE | Interest::WRITABLE).await.map_err(|_| CloseReason::Here)?;
+        let mut ready = socket.ready(interest).await.map_err(|_| CloseReason::Here)?;
         let events = ready.ready();
         ready.clear_ready();
+        if events.is_readable() && shared.has_receiver.load(Ordering::SeqCst) {
+            // From now on, a response wakes only the receiver.
+            drop(socket);
+            interest = Interest::WRITABLE;
+            socket = register(interest)?;
+            continue;
+        }
         // A closed socket stays ready, so this must end the link then.
         if events.is_readable() || events.is_write_closed() {
             match (&shared.out).read(&mut [0]) {

@@ -22,8 +22,8 @@
 //! strong reads, mismatches and commit conflicts, rejected and no-op truncates, `NotEmpty`, and writes to
 //! a deleted shard. A bounded read fails once the lease has been expired for longer than its bound.
 //!
-//! Confirming each strong read with the ROs would cost a round trip. Counting the attached ROs would be
-//! unsafe, because a paused RW has a stale count.
+//! The lease trusts this host's clock, so those results also need a [confirmation](super::confirmation), unless
+//! `read_lease` is on.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -72,6 +72,10 @@ impl QuorumLease {
         self.as_of_us.fetch_max(as_of, Ordering::AcqRel).max(as_of)
     }
 
+    pub(crate) fn duration(&self) -> Duration {
+        self.lease
+    }
+
     /// For monitoring only: reads must use [`QuorumLease::holds`].
     pub(crate) fn is_expired(&self) -> bool {
         let now = lease_clock_us();
@@ -115,14 +119,6 @@ impl QuorumLease {
             ros(self.default.replicas())
         )
     }
-}
-
-/// The echo of the RO's clock, backdated so that the RO's epoch lease cannot outlast the RW's own lease (E3).
-///
-/// The RO wrote `clock_us` no later than the RW's time `seen_us`. The RW's lease began `seen_us - as_of_us` before
-/// `seen_us`. Subtracting that from `clock_us` starts the RO's lease no later, and both have the same duration.
-pub(crate) fn echo_us(clock_us: u64, seen_us: u64, as_of_us: u64) -> u64 {
-    if as_of_us == 0 { 0 } else { clock_us.saturating_sub(seen_us.saturating_sub(as_of_us)) }
 }
 
 #[cfg(test)]

@@ -28,7 +28,9 @@ use headwater_storage::{LogPrefix, Sender};
 use headwater_wal::Wal;
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::AbortHandle;
 use tracing::{info, warn};
 
 use crate::authority::Authority;
@@ -71,6 +73,8 @@ pub(crate) struct Attacher {
     /// The type of service that ROs are expected to choose.
     pub(crate) rdma_tos: Option<u8>,
     pub(crate) shippers: Arc<Shippers>,
+    /// The runtime of the clients' sessions.
+    pub(crate) sessions: Handle,
     pub(crate) members: Arc<Members>,
     /// The highest epoch that an attaching RO has promised, so that each is logged once.
     pub(crate) promised_max: AtomicU64,
@@ -115,6 +119,15 @@ struct OpenLink {
     start: Lsn,
     /// The unsent response to an attach with a standby link. Opening any other link has sent it.
     response: Option<(Stream, ToRo)>,
+}
+
+/// Ends a task together with a link.
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 /// The permits for concurrent handshakes. Embedded replicas have their own, so that they cannot keep an RO out.
@@ -299,8 +312,12 @@ impl Attacher {
         } else {
             self.replicas.add(replica)?;
         }
+        let asking = replica.keeps_log.then(|| {
+            let confirmations = self.authority.confirmations().clone();
+            AbortOnDrop(self.sessions.spawn(confirmations.ask(Arc::downgrade(replica))).abort_handle())
+        });
         // After an error below, dropping the task closes the link and removes the replica again.
-        let task = ShipTask::new(shipper, start, resources);
+        let task = ShipTask::new(shipper, start, (resources, asking));
         // Invariant: the new link is listed before the response, on which the replica closes its previous one. An RO
         // that switches therefore never counts as detached (S6).
         if let Some((mut stream, message)) = response {
@@ -330,6 +347,7 @@ impl Attacher {
             shipped: AtomicU64::new(start.get()),
             from_segments: AtomicBool::new(false),
             last_seen: Mutex::new(Instant::now()),
+            confirmed_at: Mutex::default(),
             claims: Mutex::default(),
         });
         Shipper {

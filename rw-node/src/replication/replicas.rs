@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use headwater_failover::membership::IdClaims;
 use headwater_protocol::rdma_fallback::{RdmaFallback, with_verbs_reason};
-use headwater_protocol::regions::progress;
+use headwater_protocol::regions::{following, progress, region};
 use headwater_protocol::replication::standby::RDMA_FALLBACK;
 use headwater_protocol::status::ReplicaStatus;
 use headwater_protocol::{History, Lsn};
-use headwater_rdma::{Link, Region};
+use headwater_rdma::{Link, Region, Transport};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
@@ -37,6 +38,8 @@ pub(crate) struct Replica {
     pub(crate) from_segments: AtomicBool,
     /// When the shipper last saw the RO's clock change.
     pub(crate) last_seen: Mutex<Instant>,
+    /// It still followed this RW at some time after this instant (E7).
+    pub(crate) confirmed_at: Mutex<Option<Instant>>,
     /// Other nodes that claim its id.
     pub(crate) claims: Mutex<IdClaims>,
 }
@@ -49,6 +52,16 @@ impl Replica {
     /// The RO's reported positions, in the order of the progress words.
     pub(crate) fn positions(&self) -> [Lsn; progress::POSITIONS] {
         std::array::from_fn(|at| Lsn::new(self.word(progress::RECEIVED + at)))
+    }
+
+    /// Records that it still followed this RW at some time after `sent`.
+    pub(crate) fn confirm(&self, sent: Instant) {
+        let mut confirmed_at = self.confirmed_at.lock();
+        *confirmed_at = confirmed_at.max(Some(sent));
+    }
+
+    pub(crate) fn is_fed_from_segments(&self) -> bool {
+        self.from_segments.load(Ordering::Relaxed)
     }
 
     /// Why it does not use RDMA, if it reports that it could.
@@ -75,7 +88,7 @@ impl Replica {
                 |cause| with_verbs_reason(&self.why, &format!("{}; {}", cause.summary(), cause.remedy())),
             ),
             shipped: Lsn::new(self.shipped.load(Ordering::Relaxed)),
-            source: if self.from_segments.load(Ordering::Relaxed) { "segments" } else { "ring" }.into(),
+            source: if self.is_fed_from_segments() { "segments" } else { "ring" }.into(),
             received: Lsn::new(self.word(progress::RECEIVED)),
             applied,
             persisted: Lsn::new(self.word(progress::PERSISTED)),
@@ -95,7 +108,7 @@ const NON_VOTER_GRACE: Duration = Duration::from_millis(100);
 
 /// The attached ROs. Each has a shipper, which removes it when its link closes.
 ///
-/// Lock order: `retained`, `attached`, `counted`.
+/// Lock order: `retained`, `attached`, `counted`, a replica's `confirmed_at`.
 #[derive(Default)]
 pub(crate) struct Replicas {
     pub(crate) embedded: Embedded,
@@ -106,6 +119,8 @@ pub(crate) struct Replicas {
     is_closed: AtomicBool,
     /// The members that count toward the commit quorum and the quorum lease (F10).
     counted: Mutex<HashSet<Uuid>>,
+    /// The shm links of the attached ROs that count. It is replaced under the lock of `attached`, and read without a lock.
+    counted_over_shm: ArcSwap<Vec<Arc<dyn Link>>>,
     /// Notified when an RO is removed from `attached`.
     detached: Condvar,
     /// For each RO that fetches a checkpoint: from which LSN the log is retained, and until when.
@@ -178,7 +193,35 @@ impl Replicas {
     }
 
     pub(crate) fn set_counted(&self, nodes: HashSet<Uuid>) {
+        let attached = self.attached.lock();
         *self.counted.lock() = nodes;
+        self.list_shm_links(&attached);
+    }
+
+    fn list_shm_links(&self, attached: &[Arc<Replica>]) {
+        let counted = self.counted.lock();
+        let links = attached.iter().filter(|replica| replica.counts(&counted)).map(|replica| &replica.link);
+        let over_shm = links.filter(|link| link.transport() == Transport::Shm);
+        self.counted_over_shm.store(Arc::new(over_shm.cloned().collect()));
+    }
+
+    /// Whether `needed` of the ROs that count are on this host, and follow this RW now (E7). `needed` is not 0.
+    #[inline]
+    pub(crate) fn follow_over_shm(&self, needed: usize) -> bool {
+        let links = self.counted_over_shm.load();
+        let follows =
+            |link: &&Arc<dyn Link>| link.load(region::FOLLOWING, following::IS_FOLLOWING) == Some(1);
+        links.iter().filter(follows).nth(needed - 1).is_some()
+    }
+
+    /// The latest instant after which `needed` of the ROs that count have confirmed this RW (E7).
+    pub(crate) fn quorum_confirmed_at(&self, needed: usize) -> Option<Instant> {
+        let attached = self.attached.lock();
+        let counted = self.counted.lock();
+        let voters = attached.iter().filter(|replica| replica.counts(&counted));
+        let mut instants = Vec::from_iter(voters.filter_map(|voter| *voter.confirmed_at.lock()));
+        instants.sort_unstable_by(|a, b| b.cmp(a));
+        instants.get(needed.checked_sub(1)?).copied()
     }
 
     /// Whether `needed` voters have reached `lsn` in the progress word `word`, whether or not they count.
@@ -243,6 +286,7 @@ impl Replicas {
         let all = Arc::make_mut(&mut *attached);
         let replaced: Vec<_> = all.extract_if(.., |other| other.node == replica.node).collect();
         all.push(replica.clone());
+        self.list_shm_links(all);
         drop(attached);
         replaced.iter().for_each(|other| other.link.close());
         Ok(())
@@ -252,7 +296,10 @@ impl Replicas {
         if replica.keeps_log {
             self.detached_end.fetch_max(replica.shipped.load(Ordering::Relaxed), Ordering::Relaxed);
         }
-        Arc::make_mut(&mut *self.attached.lock()).retain(|other| !Arc::ptr_eq(other, replica));
+        let mut attached = self.attached.lock();
+        Arc::make_mut(&mut *attached).retain(|other| !Arc::ptr_eq(other, replica));
+        self.list_shm_links(&attached);
+        drop(attached);
         self.detached.notify_all();
     }
 

@@ -3,7 +3,7 @@
 //! Replicas that a commit can wait for get each record at once. So do the others while they are few. Beyond that they
 //! are *paced*: one thread wakes their shippers in rounds, so a write costs the same with any number of them.
 
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -60,6 +60,8 @@ pub(crate) struct Schedule {
     plan: ArcSwap<Plan>,
     changing: Mutex<()>,
     rounds: OnceLock<Thread>,
+    /// Each voter needs a heartbeat with a later value of the lease clock.
+    heartbeat_wanted_us: AtomicU64,
     is_stopped: Mutex<bool>,
     stopped: Condvar,
 }
@@ -126,6 +128,18 @@ impl Schedule {
         if let Some(rounds) = self.rounds.get().filter(|_| plan.has_rounds()) {
             rounds.unpark();
         }
+    }
+
+    /// Makes the voters' shippers send a heartbeat, unless they have since the lease clock passed `now_us`.
+    pub(crate) fn request_heartbeats(&self, now_us: u64) {
+        self.heartbeat_wanted_us.fetch_max(now_us, Ordering::SeqCst);
+        let plan = self.plan.load();
+        plan.prompt.iter().filter(|member| member.is_awaited).for_each(|member| member.progress.ring());
+    }
+
+    /// See [`Schedule::request_heartbeats`].
+    pub(crate) fn heartbeat_wanted_us(&self) -> u64 {
+        self.heartbeat_wanted_us.load(Ordering::SeqCst)
     }
 
     /// Wakes every shipper now.

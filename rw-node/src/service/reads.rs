@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use headwater_failover::authority::Condition;
 use headwater_node::{Found, Lookup, Origin, ReadSource};
 use headwater_protocol::{Consistency, Error, Lsn, Served};
 use headwater_shard_log::{AsyncLog, LogView};
@@ -21,34 +22,44 @@ impl ReadSource for Rw {
         &self,
         view: LogView<'_, &Lookup>,
         consistency: Consistency,
-        _: Origin<'_>,
+        origin: Origin<'_>,
     ) -> Option<Found> {
         // Checked before the lookup too, so that no result has an LSN below that of the recovered state.
-        if let Err(error) = self.authority.may_read(Consistency::Eventual) {
-            return Some(self.refuse_read(error).into());
+        if let Err(unmet) = self.authority.may_read_committed() {
+            return Some(self.refuse_read(unmet).into());
         }
-        self.awaited(consistency).is_none().then(|| self.read(view, consistency))
+        if self.awaited(consistency).is_some() {
+            return None;
+        }
+        match self.read(view, consistency, origin.arrival) {
+            Ok(found) => Some(found),
+            Err(Condition::Confirmed) => None,
+            Err(unmet) => Some(self.refuse_read(unmet).into()),
+        }
     }
 
     async fn serve_later(
         self: Arc<Self>,
         query: Lookup,
         consistency: Consistency,
-        _: Instant,
+        arrival: Instant,
         deadline: Instant,
     ) -> Found {
-        if let Err(error) = self.authority.may_read(Consistency::Eventual) {
-            return self.refuse_read(error).into();
+        if let Err(unmet) = self.authority.may_read_committed() {
+            return self.refuse_read(unmet).into();
         }
         if let Some(lsn) = self.awaited(consistency)
             && timeout_at(deadline.into(), self.committer.visible().reached(lsn)).await.is_err()
         {
+            self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
             let why = format!("timed out waiting for LSN {lsn}, which this RW has not committed");
-            return self
-                .refuse_read(Error::ReplicaBehind { applied: self.committer.visible().get(), why })
-                .into();
+            return Error::ReplicaBehind { applied: self.committer.visible().get(), why }.into();
         }
-        self.read(self.log.view(&query).await, consistency)
+        if consistency == Consistency::Strong && self.authority.awaits_confirmation(arrival) {
+            self.authority.confirm(arrival, deadline).await;
+        }
+        let read = self.read(self.log.view(&query).await, consistency, arrival);
+        read.unwrap_or_else(|unmet| self.refuse_read(unmet).into())
     }
 }
 
@@ -61,22 +72,25 @@ impl Rw {
     }
 
     /// E3: the leases are checked after the lookup, so that they cover the state that it has read.
-    fn read(&self, view: LogView<'_, &Lookup>, consistency: Consistency) -> Found {
+    fn read(
+        &self,
+        view: LogView<'_, &Lookup>,
+        consistency: Consistency,
+        arrival: Instant,
+    ) -> Result<Found, Condition> {
         let (found, _) = view.execute(self.committer.visible().get(), Served::Rw);
-        if let Err(error) = self.authority.may_read(consistency) {
-            return self.refuse_read(error).into();
-        }
+        self.authority.may_read(consistency, arrival)?;
         self.counters.count_reads(Served::Rw, 1);
-        found
+        Ok(found)
     }
 
     /// Counts a read that cannot be served, unless this node is stopping.
     #[cold]
-    pub(super) fn refuse_read(&self, error: Error) -> Error {
-        if error != Error::Stopping {
+    pub(super) fn refuse_read(&self, unmet: Condition) -> Error {
+        if unmet != Condition::Running {
             self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
         }
-        error
+        self.authority.refusal(unmet)
     }
 }
 

@@ -27,7 +27,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ use headwater_node::{EXIT_FAULT, Stop};
 use headwater_protocol::{CommitMode, Error, LastRecord, Lsn};
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Position, Table};
-use headwater_wal::{RecentLog, Wal};
+use headwater_wal::{AppendError, RecentLog, Wal};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug_span, error};
@@ -48,6 +48,9 @@ use crate::write::writer::{InFlight, Writer};
 
 /// How long a graceful shutdown waits for ROs to acknowledge the pending writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the close record waits if too few ROs count. Those that are attached can still receive it.
+const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The longest wait for a commit mode that a client chose, whatever its deadline, because the write blocks later ones.
 const FALLBACK_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -64,7 +67,7 @@ pub(crate) struct CommitSettings {
 }
 
 impl CommitSettings {
-    /// The commit condition of the recovered log. A restarted RW keeps its whole log, including records that
+    /// The commit condition of the close record, and of the recovered log. A restarted RW keeps its whole log, including records that
     /// were waiting for ROs (W8). A failover could still lose those, so until the default mode is met for
     /// them the RW serves no read and commits no later write, in any mode.
     fn recovered(&self) -> CommitCondition {
@@ -86,6 +89,8 @@ pub(crate) struct Committer {
     pub(super) applied: Applied,
     /// Set when requests must stop waiting for ROs, because the role is ending.
     waits_aborted: Stop,
+    /// Set before the close record is appended. No other record is uncommitted then.
+    is_closed: AtomicBool,
     pub(super) wal: Arc<Wal>,
     recent: Arc<RecentLog>,
     visible: Position,
@@ -124,6 +129,7 @@ impl Committer {
             settings,
             applied,
             waits_aborted,
+            is_closed: AtomicBool::new(false),
             recent: RecentLog::of_rw(&wal),
             wal,
             visible,
@@ -188,11 +194,13 @@ impl Committer {
     }
 
     /// Whether the recovered log is committed. No later record commits before it.
+    #[inline]
     pub(crate) fn is_confirmed(&self) -> bool {
         self.covers_recovered_log(self.visible.get())
     }
 
     /// Whether the log up to `lsn` includes all that this epoch has started with.
+    #[inline]
     pub(crate) fn covers_recovered_log(&self, lsn: Lsn) -> bool {
         lsn >= self.wal.recovered()
     }
@@ -244,7 +252,11 @@ impl Committer {
             let (batch, to) = self.writer.take(flushed, |record| {
                 gate.is_none_or(|gate| record.lsn <= gate) && record.condition.is_met(record.lsn, &positions)
             });
-            if let Some(to) = to.filter(|to| *to > self.published()) {
+            // A replica that had applied a close record without a quorum could not follow the next RW with its log.
+            let is_met = |to: &Lsn| {
+                !self.is_closed.load(Ordering::SeqCst) || self.settings.recovered().is_met(*to, &positions)
+            };
+            if let Some(to) = to.filter(|to| *to > self.published()).filter(is_met) {
                 debug_span!("stamp", records = batch.len(), %to).in_scope(|| self.commit_batch(batch, to));
             }
         }
@@ -370,6 +382,21 @@ impl Committer {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Appends the close record after a complete [drain](Committer::drain), and returns the log's end.
+    pub(crate) fn close(&self) -> Result<Lsn, AppendError> {
+        self.is_closed.store(true, Ordering::SeqCst);
+        // Any LSN within the record makes the ROs report their positions until it has committed.
+        self.writer.awaited.note(&self.settings.recovered(), self.wal.appended().advance(8));
+        self.writer.close()
+    }
+
+    /// Waits until the flushed close record meets the default commit mode. Returns false if it does not in time.
+    pub(crate) async fn commit_close_record(&self) -> bool {
+        let has_quorum = self.replicas.attached() >= self.settings.default.replicas().into();
+        let limit = if has_quorum { DRAIN_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
+        timeout(limit, self.visible.reached(self.wal.appended())).await.is_ok()
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, FutureExt};
+use headwater_failover::authority::Condition;
 use headwater_node::{Acknowledger, Handled, Reply, Uncommitted, unblock};
 use headwater_protocol::{CommitMode, Error, Lsn};
 use tokio::time::{sleep, sleep_until, timeout_at};
@@ -21,6 +22,16 @@ use crate::write::writer::{Basis, Decided, Writer};
 
 /// How often a repetition checks the ROs' positions. They notify the RW only for records that are not committed.
 const POSITIONS_POLL: Duration = Duration::from_millis(20);
+
+/// A reply that has been decided, but not yet sent.
+struct Answer {
+    reply: Reply,
+    basis: Basis,
+    mode: CommitMode,
+    /// Before the decision, and after the request's arrival.
+    began: Instant,
+    deadline: Instant,
+}
 
 /// Takes a write from its decision to its response.
 pub(crate) struct Responder {
@@ -68,8 +79,9 @@ impl Responder {
         let began = Instant::now();
         let Decided { reply, basis, after, .. } =
             debug_span!("append").in_scope(|| decide(&committer.writer, condition));
+        let answer = Answer { reply, basis, mode, began, deadline };
         if basis == Basis::Repetition {
-            return Handled::Later(self.clone().repeat(reply, after, condition.mode, deadline).boxed());
+            return Handled::Later(self.clone().repeat(answer, after).boxed());
         }
         let is_write = matches!(basis, Basis::Record | Basis::Receipt);
         if is_write {
@@ -79,12 +91,13 @@ impl Responder {
         if committer.visible().get() >= after
             && applied.is_none()
             && !may_have_fallen_back(is_write, &condition)
+            && !self.awaits_confirmation(&answer)
         {
-            return Handled::Now(authority.vouch_for(reply, basis, mode));
+            return Handled::Now(authority.vouch_for(answer.reply, basis, mode, Some(began)));
         }
         if basis == Basis::Record && applied.is_none() && condition.fallback.is_none() {
             return Handled::Committing(
-                Uncommitted::new(reply, after, condition.mode, deadline),
+                Uncommitted::new(answer.reply, after, condition.mode, deadline),
                 self.clone(),
             );
         }
@@ -109,13 +122,26 @@ impl Responder {
                     )));
                 }
             }
-            responder.authority.vouch_for(reply, basis, mode)
+            responder.vouch_for(answer).await
         };
         Handled::Later(wait.boxed())
     }
 
-    /// Returns an earlier attempt's reply once its record meets `mode`. It may have committed in a weaker mode.
-    async fn repeat(self: Arc<Self>, reply: Reply, lsn: Lsn, mode: CommitMode, deadline: Instant) -> Reply {
+    fn awaits_confirmation(&self, &Answer { basis, mode, began, .. }: &Answer) -> bool {
+        self.authority.may_acknowledge(basis, mode, Some(began)) == Err(Condition::Confirmed)
+    }
+
+    /// Returns the reply if the [`Authority`] vouches for it, which may take a confirmation (E7).
+    async fn vouch_for(&self, answer: Answer) -> Reply {
+        if self.awaits_confirmation(&answer) {
+            self.authority.confirm(answer.began, answer.deadline).await;
+        }
+        self.authority.vouch_for(answer.reply, answer.basis, answer.mode, Some(answer.began))
+    }
+
+    /// Returns an earlier attempt's reply once its record meets this one's mode. It may have committed in a weaker mode.
+    async fn repeat(self: Arc<Self>, answer: Answer, lsn: Lsn) -> Reply {
+        let Answer { mode, deadline, .. } = answer;
         let is_met = async {
             self.committer.visible().reached(lsn).await;
             while !self.committer.replicas.positions().acknowledge(mode, lsn) {
@@ -124,7 +150,7 @@ impl Responder {
         };
         tokio::select! {
             biased;
-            () = is_met => return self.authority.vouch_for(reply, Basis::Repetition, mode),
+            () = is_met => return self.vouch_for(answer).await,
             () = sleep_until(deadline.into()) => {}
             () = self.committer.until_waits_aborted() => {}
         }
@@ -155,6 +181,7 @@ impl Responder {
                 Error::Overloaded(why.into()).into(),
                 Basis::Request,
                 condition.mode,
+                None,
             );
         }
         let mut why = format!("the write is in the log at LSN {lsn}; it becomes visible when {condition}");
@@ -172,7 +199,7 @@ impl Acknowledger for Responder {
     fn may_acknowledge(&self, lsn: Lsn) -> bool {
         // The write's mode is unknown here, so this assumes the weakest. If that fails, `acknowledge` decides.
         self.committer.visible().get() >= lsn
-            && self.authority.may_acknowledge(Basis::Record, CommitMode::Local).is_ok()
+            && self.authority.may_acknowledge(Basis::Record, CommitMode::Local, None).is_ok()
     }
 
     fn acknowledge(self: Arc<Self>, write: Uncommitted) -> BoxFuture<'static, Reply> {
@@ -181,7 +208,7 @@ impl Acknowledger for Responder {
             if committer.visible().get() >= write.lsn
                 || committer.wait_visible(write.lsn, write.deadline).await
             {
-                return self.authority.vouch_for(write.reply, Basis::Record, write.mode);
+                return self.authority.vouch_for(write.reply, Basis::Record, write.mode, None);
             }
             self.not_visible(true, write.lsn, &CommitCondition { mode: write.mode, fallback: None })
         })

@@ -148,6 +148,11 @@ pub(crate) fn set_clock_off_by(host: usize, ns: i64) {
     clock::set_off_by(host, ns);
 }
 
+/// Makes a host's monotonic clocks continue from the time `paused_at`, at which all its processes were paused.
+pub(crate) fn rewind_clocks(host: usize, paused_at: u64) {
+    clock::omit(host, now() - paused_at);
+}
+
 /// A hash of the run so far, and its number of system calls.
 pub(crate) fn digest() -> (u64, u64) {
     outside(|| {

@@ -44,6 +44,7 @@
 //!   1.5 s. A fault on one RO must cause no failover.
 //! - With `election_timeout` and without etcd, the ROs must wait for a paused RW if one of them has lost power, and may have
 //!   had the only other copy of a `received` or `applied` commit.
+//! - An RW that resumes with its clocks after it was replaced must answer no strong read and report no mismatch.
 //! - At the default duration of read leases, and if commits do not need every RO, a failed holder must pause writes once,
 //!   for at most 200 ms of virtual time.
 //! - Writes must continue while an embedded replica fails, and its local reads must resume after each turn.

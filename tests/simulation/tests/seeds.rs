@@ -138,6 +138,13 @@ fn an_ro_that_has_lost_its_memory_does_not_help_to_replace_a_silent_rw() {
 }
 
 #[test]
+fn e7_an_rw_that_resumes_with_its_clocks_serves_nothing_stale() {
+    let plan =
+        "--turns 0 --accidents 0 --commit flushed:1 --features election-timeout,embedded,stopped-clock";
+    assert_injected(&passes(&format!("--seed 1 {plan}")), &["stopped-clock"]);
+}
+
+#[test]
 fn idle_shards_keep_their_heads_and_names_are_reused_and_erased() {
     let outcome =
         passes("--seed 1 --turns 3 --accidents 0 --features eviction,retention,idle-shards,name-reuse");

@@ -1,6 +1,8 @@
 //! Fencing through the quorum lease, in commit modes that wait for ROs. An RW that has lost its ROs serves
 //! nothing that may be stale (E3), and the promotion quorum ensures that no acknowledged write is lost (E4).
 
+mod confirmation;
+
 use std::time::{Duration, Instant};
 
 use headwater_client::{Cas, ClientError, Promotion, PromotionError, Truncated};

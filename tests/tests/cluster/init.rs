@@ -61,13 +61,14 @@ fn install(host_dir: &Path, root: &Path, args: &[&str]) -> Output {
 fn the_files_are_safe_by_default_and_secrets_are_private() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("password"), "sesame").unwrap();
-    let options = "--cluster shop --alias db.example --archive s3://bucket/shop --rdma mlx5_0 \
+    let options = "--cluster shop --alias db.example --archive s3://bucket/shop --rdma mlx5_0 --read-lease \
         --etcd e1,e2 --etcd-user shop --etcd-password-file password";
     let printed = succeeds(init(dir.path(), &format!("db1 db2:7000 [2001:db8::3] {options}"))).stdout;
     let cluster = dir.path().join("cluster");
 
     let host = cluster.join("db2");
     for (key, value) in [
+        ("read_lease", "on"),
         ("cluster", "shop"),
         ("listen", "0.0.0.0:7000"),
         ("advertise", "db2:7000"),

@@ -26,6 +26,9 @@ pub(super) struct ClusterOptions {
     /// RDMA device that the hosts replicate over; RDMA traffic is not encrypted
     #[arg(long, value_name = "DEVICE", value_parser = rdma_device)]
     rdma: Option<String>,
+    /// Serve strong reads without a round trip, by trusting the clocks; unsafe on virtual machines that get paused or migrated
+    #[arg(long)]
+    read_lease: bool,
     /// Further name or IP address for every certificate, such as a load balancer's; repeat it for several
     #[arg(long, value_name = "NAME", value_parser = certifiable_name)]
     alias: Vec<String>,
@@ -66,6 +69,9 @@ impl ClusterOptions {
         settings += &file_line("tls_cert", NODE_CERTIFICATE);
         settings += &file_line("tls_key", NODE_KEY);
         settings += &file_line("tls_ca", CA_CERTIFICATE);
+        if self.read_lease {
+            settings += &line("read_lease", "on");
+        }
         let values = [
             ("archive", &self.archive),
             ("rdma", &self.rdma),

@@ -15,12 +15,11 @@ use std::time::Instant;
 
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::region;
-use headwater_rdma::{LinkError, ReadMany, Transport};
+use headwater_rdma::{LinkError, READ_POLL_MAX, ReadMany, ReadPolling, Transport};
 use headwater_timestamp::Stamp;
 use tokio::time::sleep_until;
 use tracing::debug;
 
-use crate::read::polling::{POLL_MAX, Polling};
 use crate::read::stats::FETCHES;
 use crate::state::ReplicaState;
 use crate::upstream::Upstream;
@@ -34,8 +33,8 @@ struct Fetch {
 }
 
 impl Fetch {
-    fn keeps_polling(&mut self, polling: &mut Polling) -> bool {
-        if self.is_polled && self.sent_at.elapsed() >= POLL_MAX {
+    fn keeps_polling(&mut self, polling: &mut ReadPolling) -> bool {
+        if self.is_polled && self.sent_at.elapsed() >= READ_POLL_MAX {
             self.is_polled = false;
             polling.timed_out();
         }
@@ -75,7 +74,7 @@ impl ReplicaState {
         let mut in_flight: VecDeque<Fetch> = VecDeque::new();
         let mut buffers: Vec<Vec<usize>> = Vec::new();
         let mut wakers: Vec<Waker> = Vec::new();
-        let mut polling = Polling::default();
+        let mut polling = ReadPolling::default();
         let mut timer = pin!(sleep_until(Instant::now().into()));
         let mut is_timer_set = false;
         while !queue.is_closed() {

@@ -134,3 +134,23 @@ fn a_link_ends_with_either_connection_a_violation_or_its_runtime() {
     drop(runtime);
     assert!(matches!(reason(&last), CloseReason::Here));
 }
+
+#[test]
+fn a_link_reads_once_its_receiver_is_taken() {
+    let runtime = runtime();
+    let peer = fake_peer(&runtime, DEADLINE);
+    let mut receiver = peer.link.take_receiver().unwrap();
+    for word in [41, 42, 43] {
+        let read = peer.link.read(TABLE, 9);
+        assert_eq!(receive(&peer.from_initiator, 2), frame(READ, TABLE, 9, &[]));
+        send(&peer.from_initiator, &[word]);
+        let result = runtime.block_on(async {
+            tokio::select! {
+                error = &mut receiver => Err(error),
+                result = read => result,
+            }
+        });
+        assert_eq!(result.unwrap(), word);
+        assert_serves_reads(&peer);
+    }
+}

@@ -70,8 +70,10 @@ impl Driver {
             info.why = why;
             info.rdma_fallback = fallback;
         };
-        let end =
-            self.switcher.stream(&mut stream, &peer, &attached, || self.shared.stop.is_stopped(), report);
+        // E7. Promises wait until the next step has detached this node.
+        let end = attached.confirm_during(|| {
+            self.switcher.stream(&mut stream, &peer, &attached, || self.shared.stop.is_stopped(), report)
+        });
 
         let (held, copy, failed) = upstream.pipeline.close();
         self.held = held;

@@ -90,18 +90,3 @@ fn an_echo_from_the_future_is_capped() {
     let as_of = quorum_lease.as_of_us();
     assert!(as_of <= lease_clock_us());
 }
-
-#[test]
-fn no_epoch_lease_outlasts_the_quorum_lease() {
-    const LEASE_US: u64 = 100;
-    // The RO's clock runs this much ahead of the RW's.
-    for ahead in [0, 7, 1_000_000] {
-        for (wrote, seen, as_of) in [(500, 500, 500), (500, 510, 505), (500, 510, 430), (500, 560, 300)] {
-            let lease_ends = echo_us(wrote + ahead, seen, as_of) + LEASE_US - ahead;
-            assert!(lease_ends <= as_of + LEASE_US, "{ahead} {wrote} {seen} {as_of}");
-        }
-    }
-    assert_eq!(echo_us(500, 510, 0), 0, "no epoch lease without a quorum lease");
-    assert_eq!(echo_us(510, 500, 0), 0, "even if the RO's clock is ahead");
-    assert_eq!(echo_us(500, 510, 520), 500, "an echo is never postdated");
-}

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use headwater_node::ConnectionPermit;
 use headwater_node::memory::BufferCharge;
-use headwater_protocol::Consistency;
 use headwater_protocol::embedded::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Request, Selection};
 use headwater_protocol::formats::Formats;
 use headwater_protocol::replication::{
@@ -91,7 +90,7 @@ impl Attacher {
         } else if !embedded.has_room_for(hello.node) {
             let refusal = if embedded.max == 0 { Refusal::Invalid } else { Refusal::Stopping };
             (refusal, format!("it serves at most {} embedded replicas; raise embedded_max", embedded.max))
-        } else if self.authority.may_read(Consistency::Eventual).is_err() {
+        } else if self.authority.may_read_committed().is_err() {
             (Refusal::Stopping, "it has just started, and its ROs have not confirmed its log yet".into())
         } else {
             return self.check_cluster(hello);

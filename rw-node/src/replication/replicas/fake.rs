@@ -24,6 +24,7 @@ impl Replica {
             shipped: AtomicU64::new(0),
             from_segments: AtomicBool::new(false),
             last_seen: Mutex::new(Instant::now()),
+            confirmed_at: Mutex::default(),
             claims: Mutex::default(),
         })
     }

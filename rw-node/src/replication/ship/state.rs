@@ -12,11 +12,30 @@ use headwater_wal::Wal;
 use super::feed::Feed;
 use super::lease_relay::LeaseRelay;
 use super::{ShipError, Shipper};
-use crate::lease::quorum::echo_us;
+use crate::lease::renewal::Renewal;
 
 /// Indexes into the control words.
 const AWAITED: usize = log::AWAITED - log::EPOCH;
 const STATE: usize = log::STATE - log::EPOCH;
+
+/// The shortest pause between two checks whether a quorum allows a replica's first lease.
+const FIRST_LEASE_POLL_MIN: Duration = Duration::from_millis(1);
+
+/// A write of the clocks.
+#[derive(Clone, Copy)]
+struct Heartbeat {
+    /// The value of the lease clock that it carried.
+    clock_us: u64,
+    /// No later than its post.
+    began: Instant,
+}
+
+impl Heartbeat {
+    /// Whether some replica's first lease waits for a later heartbeat on this link.
+    fn precedes_request(self, shipper: &Shipper) -> bool {
+        shipper.replica.keeps_log && self.clock_us <= shipper.replicas.schedule.heartbeat_wanted_us()
+    }
+}
 
 /// When the next step is due.
 pub(super) enum Step {
@@ -34,10 +53,15 @@ pub(super) struct ShipState {
     positions: [Lsn; progress::POSITIONS],
     clock: u64,
     demand: u64,
+    /// The RO's echo of this RW's clock, as of the last shipment.
+    clock_echo: u64,
     /// The control words, as last written.
     written: [u64; log::CONTROL_WORDS],
-    /// When the clocks were last written, and the highest echo of the RO's clock.
-    beat: Option<Instant>,
+    /// The last heartbeat, and one that a voter has yet to echo.
+    beat: Option<Heartbeat>,
+    unechoed: Option<Heartbeat>,
+    renewal: Renewal,
+    /// The highest echo of the RO's clock.
     echoed: u64,
     /// Set before `STOPPING` is posted, because the RO may close the link before that post returns.
     pub(super) announced_shutdown: bool,
@@ -51,8 +75,11 @@ impl ShipState {
             positions: [Lsn::ZERO; progress::POSITIONS],
             clock: 0,
             demand: 0,
+            clock_echo: 0,
             written: [0; log::CONTROL_WORDS],
             beat: None,
+            unechoed: None,
+            renewal: Renewal::default(),
             echoed: 0,
             announced_shutdown: false,
         }
@@ -112,6 +139,10 @@ impl ShipState {
             self.clock = clock;
             *replica.last_seen.lock() = Instant::now();
         }
+        if let Some(beat) = self.unechoed.take_if(|beat| replica.word(progress::CLOCK_ECHO) >= beat.clock_us)
+        {
+            shipper.authority.confirmations().record(replica, beat.began);
+        }
         let positions = replica.positions();
         let has_moved = std::mem::replace(&mut self.positions, positions) != positions;
         // F21. After a change of the mode, the members count only once enough of them have caught up.
@@ -140,8 +171,12 @@ impl ShipState {
         let closing = shipper.closing.is_stopped();
         // A heartbeat that is almost due goes with a round, and needs no wake-up of its own.
         let interval = if is_paced && has_chunk { *heartbeat * 3 / 4 } else { *heartbeat };
-        let mut due = self.beat.is_none_or(|beat| beat.elapsed() >= interval);
-        let now = (due || closing || self.echoed == 0).then(lease_clock_us);
+        let mut due =
+            self.beat.is_none_or(|beat| beat.began.elapsed() >= interval || beat.precedes_request(shipper));
+        // A distant replica's lease would expire if each renewal waited for the next heartbeat.
+        let clock_echo = replica.word(progress::CLOCK_ECHO);
+        let has_new_echo = std::mem::replace(&mut self.clock_echo, clock_echo) != clock_echo;
+        let now = (due || closing || has_new_echo || self.echoed == 0).then(lease_clock_us);
         // The RO takes a commit LSN that comes with a clock echo as proof of freshness. It must therefore cover every
         // write that a client has seen, including a batch that is applied but not yet published.
         // A read can likewise see a timestamp before its batch is published.
@@ -157,23 +192,28 @@ impl ShipState {
             | if shipper.authority.is_ending() { log::ENDING } else { 0 };
         let has_new_pace = is_paced != self.is_paced();
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
-        let clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, committed), now]);
+        let mut clocks = now.map_or([0; 2], |now| [self.echo_us(shipper, now, committed), now]);
         // The first echo is sent at once, because the RO serves no strong read without it.
         due |= clocks[0] != 0 && self.echoed == 0;
         // The shutdown announcement is also sent at once.
         due |= stopping && self.written[STATE] != state;
         self.announced_shutdown |= stopping;
+        let has_clocks = due || (has_new_echo && clocks[0] > self.echoed);
+        // A new value would cause another echo, and so on without end.
+        if let Some(beat) = self.beat.filter(|_| !due) {
+            clocks[1] = beat.clock_us;
+        }
 
         // An awaited position needs no write: a new bit is sent with its record, and a cleared bit can wait.
-        if has_chunk || due || has_new_pace || control[..AWAITED] != self.written[..AWAITED] {
+        if has_chunk || has_clocks || has_new_pace || control[..AWAITED] != self.written[..AWAITED] {
             let write = |at_word, words| Post::Write { region: region::LOG, at_word, words };
             let final_tail = if stopping { tail.get() } else { 0 };
-            let unordered =
-                due.then(|| [committed.get(), log::fresh_checksum(clocks[0], committed.get()), final_tail]);
+            let unordered = has_clocks
+                .then(|| [committed.get(), log::fresh_checksum(clocks[0], committed.get()), final_tail]);
             let posts = [
                 write(log::FRESH_LSN, unordered.as_ref().map_or(&[][..], |words| words)),
                 write(log::EPOCH, &control),
-                write(log::CLOCK_ECHO, if due { &clocks[..] } else { &[] }),
+                write(log::CLOCK_ECHO, if has_clocks { &clocks[..] } else { &[] }),
                 Post::Ring { region: region::LOG },
             ];
             match chunk {
@@ -184,9 +224,12 @@ impl ShipState {
                 None => replica.link.post(&posts)?,
             }
             self.written = control;
-            if due {
+            if has_clocks {
                 self.echoed = self.echoed.max(clocks[0]);
-                self.beat = Some(Instant::now());
+            }
+            if due {
+                self.beat = Some(Heartbeat { clock_us: clocks[1], began });
+                self.unechoed = self.unechoed.or(self.beat).filter(|_| replica.keeps_log);
             }
             // Pairs with the fence in `Committer::commit_batch`: either the check below sees a newer commit LSN, or the
             // word written there follows the older one written here.
@@ -198,11 +241,29 @@ impl ShipState {
         if !is_done && (has_chunk || committer.published() != committed) {
             return Ok(Step::Busy);
         }
-        Ok(Step::Idle(self.beat.map_or(Duration::ZERO, |beat| heartbeat.saturating_sub(beat.elapsed()))))
+        Ok(Step::Idle(self.until_next_step(shipper)))
+    }
+
+    fn until_next_step(&self, shipper: &Shipper) -> Duration {
+        let until_heartbeat = match self.beat {
+            None => Duration::ZERO,
+            Some(beat) if beat.precedes_request(shipper) => FIRST_LEASE_POLL_MIN,
+            Some(beat) => shipper.heartbeat.saturating_sub(beat.began.elapsed()),
+        };
+        // The voters' echoes do not wake this shipper. The checks become rarer, until only the heartbeats remain.
+        let Some(since_us) = self.renewal.unconfirmed_since_us() else { return until_heartbeat };
+        let waited = Duration::from_micros(lease_clock_us().saturating_sub(since_us));
+        until_heartbeat.min(FIRST_LEASE_POLL_MIN.max(waited / 8))
     }
 
     /// The echo of the RO's clock that renews its epoch lease, or 0 (E3).
-    fn echo_us(&self, shipper: &Shipper, now: u64, committed: Lsn) -> u64 {
-        shipper.authority.may_renew(now, committed).map_or(0, |as_of| echo_us(self.clock, now, as_of))
+    fn echo_us(&mut self, shipper: &Shipper, now: u64, committed: Lsn) -> u64 {
+        let was_waiting = self.renewal.unconfirmed_since_us().is_some();
+        let echo_us = shipper.authority.may_renew(&mut self.renewal, self.clock, now, committed);
+        // The first lease needs a confirmation that follows the first report, so that should not wait for a heartbeat.
+        if !was_waiting && self.renewal.unconfirmed_since_us().is_some() {
+            shipper.replicas.schedule.request_heartbeats(now);
+        }
+        echo_us.unwrap_or(0)
     }
 }

@@ -13,6 +13,7 @@ use headwater_wal::{Flusher, Words, spawn_flusher};
 
 use super::*;
 use crate::authority::Authority;
+use crate::lease::confirmation::Confirmations;
 use crate::lease::leader::Fence;
 use crate::lease::quorum::QuorumLease;
 use crate::membership::members::{Members, QuorumChange};
@@ -39,8 +40,18 @@ fn shard() -> ShardName {
 fn authority(committer: &Arc<Committer>, leader_lease: Option<Arc<Fence>>) -> Arc<Authority> {
     let replicas = committer.replicas.clone();
     let quorum_lease = QuorumLease::new(committer.default_mode(), replicas, LONG, committer.wal.recovered());
+    let confirmations = Confirmations::new(committer.default_mode().replicas(), committer.replicas.clone());
     let writer = committer.writer.clone();
-    Authority::new(committer.clone(), writer, quorum_lease, leader_lease, false, Stop::default()).into()
+    Authority::new(
+        committer.clone(),
+        writer,
+        quorum_lease,
+        confirmations,
+        leader_lease,
+        false,
+        Stop::default(),
+    )
+    .into()
 }
 
 /// A committer with a real WAL and flusher, and fake ROs.

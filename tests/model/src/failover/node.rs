@@ -148,7 +148,8 @@ impl Node {
             Condition::Running | Condition::LeaderLease => true,
             Condition::AcceptsWrites => self.role == Role::Rw,
             Condition::LogConfirmed => self.is_confirmed(),
-            Condition::QuorumLease => self.primary.has_lease,
+            // The model's clocks never stop, so a confirmation proves no more than the lease.
+            Condition::QuorumLease | Condition::Confirmed => self.primary.has_lease,
         };
         act.check(holds).is_ok()
     }

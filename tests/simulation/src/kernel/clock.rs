@@ -9,6 +9,8 @@ use libc::clockid_t;
 static NOW: AtomicU64 = AtomicU64::new(0);
 /// The offset of each host's wall clock, in ns.
 static OFF_BY: [AtomicI64; HOSTS_MAX] = [const { AtomicI64::new(0) }; HOSTS_MAX];
+/// For how long each host's monotonic clocks have stood still, in ns.
+static STOPPED_FOR: [AtomicU64; HOSTS_MAX] = [const { AtomicU64::new(0) }; HOSTS_MAX];
 /// The maximum number of hosts.
 pub(crate) const HOSTS_MAX: usize = 17;
 /// The wall clock time at the start of the simulation: 2026-01-01.
@@ -52,6 +54,11 @@ pub(crate) fn set_off_by(host: usize, ns: i64) {
     OFF_BY[host].store(ns, Ordering::Relaxed);
 }
 
+/// Takes the last `ns` out of a host's monotonic clocks. None of its threads may have run in that time.
+pub(crate) fn omit(host: usize, ns: u64) {
+    STOPPED_FOR[host].fetch_add(ns, Ordering::Relaxed);
+}
+
 /// Whether the wall clock of any host is off.
 pub(crate) fn has_wrong_clock() -> bool {
     OFF_BY.iter().any(|ns| ns.load(Ordering::Relaxed) != 0)
@@ -74,7 +81,7 @@ pub(crate) fn ahead(clock: clockid_t) -> u64 {
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
             BEGINNING.saturating_add_signed(OFF_BY[host()].load(Ordering::Relaxed))
         }
-        // Each host has a different uptime.
-        _ => UP * (1 + host() as u64),
+        // Each host has a different uptime. A thread can also pose as a host that does not exist.
+        _ => UP * (1 + host() as u64) - STOPPED_FOR.get(host()).map_or(0, |ns| ns.load(Ordering::Relaxed)),
     }
 }

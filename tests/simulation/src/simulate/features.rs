@@ -72,6 +72,8 @@ pub(super) enum Feature {
     ElectionTimeout,
     /// No node has the setting `commit`, and the cluster shrinks to one voter and grows again while nodes crash
     AutoMode,
+    /// After the last turn, the RW is paused together with its clocks, and resumes once it has a successor
+    StoppedClock,
 }
 
 /// When a seed can have a feature.
@@ -103,6 +105,7 @@ impl Feature {
             Damage => Rule { needs_replicas: true, ..often(35) },
             ElectionTimeout => Rule { needs_replicas: true, ..often(50) },
             AutoMode => Rule { needs: &[ElectionTimeout], needs_replicas: true, ..often(70) },
+            StoppedClock => Rule { needs: &[ElectionTimeout], needs_replicas: true, ..often(70) },
         }
     }
 }

@@ -22,6 +22,7 @@ mod settings;
 mod shared_storage;
 mod silent_rw;
 mod site;
+mod stopped_clock;
 mod testbed;
 
 use std::path::PathBuf;
@@ -306,6 +307,9 @@ impl Cluster {
             }
         }
         self.check_wait_for_silent_rw(load).await?;
+        if self.has(Feature::StoppedClock) {
+            self.check_stopped_clock(load).await.map_err(|why| format!("stopped clock: {why}"))?;
+        }
         self.check_application_follows(load).await?;
         // The clients need an RW to settle their last writes.
         self.sample_lease_reads().await;

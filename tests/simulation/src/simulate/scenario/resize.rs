@@ -35,16 +35,14 @@ impl Cluster {
             self.spawn(node);
             self.rest_during_change().await;
         }
-        if self.chance.bool() {
-            let victim = self.chance.usize(..NODES);
-            info!(victim, "killing a node while the cluster grows");
-            self.count("crash-while-growing");
-            self.kill(victim);
-            if victim == survivor {
-                // It succeeds only if it loses nothing.
-                self.promote(false);
-                self.end_promotions().await;
-            }
+        let victim = self.chance.usize(..NODES);
+        info!(victim, "killing a node while the cluster grows");
+        self.count("crash-while-growing");
+        self.kill(victim);
+        if victim == survivor {
+            // It succeeds only if it loses nothing.
+            self.promote(false);
+            self.end_promotions().await;
         }
         self.until_auto_mode().await?;
         load.writes(10).await;

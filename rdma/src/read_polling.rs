@@ -1,39 +1,42 @@
-//! Decides whether to poll for the response to a tcp fetch or a direct read, instead of sleeping.
+//! Decides whether to poll for the response to a read over tcp or a direct read, instead of sleeping.
 //!
-//! On a fast link, waking the thread is a large part of a fetch. On a slow link, or if the RW needs this CPU to
+//! On a fast link, waking the thread is a large part of a read. On a slow link, or if the peer needs this CPU to
 //! respond, polling only wastes CPU time. So each poll that times out doubles the distance to the next.
 
 use std::time::Duration;
 
-/// How long after sending a tcp fetch the thread polls. It serves its other tasks meanwhile.
-pub(super) const POLL_MAX: Duration = Duration::from_micros(100);
+/// How long after sending a read over tcp the thread polls. It serves its other tasks meanwhile.
+pub const READ_POLL_MAX: Duration = Duration::from_micros(100);
 const SKIPS_MAX: u32 = 1024;
 
+/// One reader's record of its polls.
 #[derive(Default)]
-pub(crate) struct Polling {
-    /// The fetches that are left until the next poll.
+pub struct ReadPolling {
+    /// The reads that are left until the next poll.
     skips: u32,
     backoff: u32,
 }
 
-impl Polling {
-    /// Returns whether to poll for the fetch that was just sent.
-    pub(crate) fn sent(&mut self) -> bool {
+impl ReadPolling {
+    /// Returns whether to poll for the read that was just sent.
+    pub fn sent(&mut self) -> bool {
         let polls = self.skips == 0;
         self.skips = self.skips.saturating_sub(1);
         polls
     }
 
     /// Whether the link has been too slow for so long that it is hardly polled.
-    pub(crate) fn has_given_up(&self) -> bool {
+    pub fn has_given_up(&self) -> bool {
         self.backoff == SKIPS_MAX
     }
 
-    pub(crate) fn succeeded(&mut self) {
+    /// Records that a response has come during its poll.
+    pub fn succeeded(&mut self) {
         self.backoff /= 2;
     }
 
-    pub(crate) fn timed_out(&mut self) {
+    /// Records that a poll has ended without the response.
+    pub fn timed_out(&mut self) {
         self.backoff = (2 * self.backoff).clamp(1, SKIPS_MAX);
         self.skips = self.backoff;
     }
@@ -44,7 +47,7 @@ mod tests {
     use super::*;
 
     /// The number of polls among `fetches`.
-    fn polls(polling: &mut Polling, fetches: u32, is_fast: impl Fn(u32) -> bool) -> u32 {
+    fn polls(polling: &mut ReadPolling, fetches: u32, is_fast: impl Fn(u32) -> bool) -> u32 {
         let mut polls = 0;
         for fetch in 0..fetches {
             if polling.sent() {
@@ -57,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_slow_link_is_rarely_polled_until_it_is_fast_again() {
-        let mut polling = Polling::default();
+        let mut polling = ReadPolling::default();
         assert!(polls(&mut polling, 100_000, |_| false) < 110);
         assert!(polling.has_given_up());
         polls(&mut polling, SKIPS_MAX, |_| true);
@@ -67,6 +70,6 @@ mod tests {
 
     #[test]
     fn an_occasional_slow_fetch_costs_one_poll() {
-        assert_eq!(polls(&mut Polling::default(), 1000, |fetch| fetch % 10 != 0), 900);
+        assert_eq!(polls(&mut ReadPolling::default(), 1000, |fetch| fetch % 10 != 0), 900);
     }
 }

@@ -1,0 +1,42 @@
+use super::*;
+
+fn later() -> Instant {
+    std::thread::sleep(Duration::from_micros(1));
+    Instant::now()
+}
+
+#[test]
+fn only_reads_that_were_sent_after_the_arrival_confirm_it() {
+    let confirmations = Confirmations::new(2, Arc::default());
+    let [first, second] = [(); 2].map(|()| confirmations.replicas.add_fake(true));
+    let joining = confirmations.replicas.add_fake(false);
+    let before = later();
+    let arrival = later();
+    confirmations.record(&first, later());
+    confirmations.record(&joining, later());
+    assert!(!confirmations.hold(arrival), "only one of them counts");
+    for too_early in [before, arrival] {
+        confirmations.record(&second, too_early);
+        assert!(!confirmations.hold(arrival));
+    }
+    confirmations.record(&second, later());
+    assert!(confirmations.hold(arrival));
+    // The slow echo of an earlier heartbeat takes nothing back.
+    confirmations.record(&second, before);
+    assert!(confirmations.hold(arrival) && !confirmations.hold(later()));
+}
+
+#[tokio::test]
+async fn one_confirmation_ends_the_waits_of_all_earlier_requests() {
+    let confirmations = Confirmations::new(1, Arc::default());
+    let voter = confirmations.replicas.add_fake(true);
+    let deadline = Instant::now() + Duration::from_secs(600);
+    let wait = || Box::pin(confirmations.obtain(later(), deadline));
+    let mut earlier = [wait(), wait()];
+    let sent = later();
+    let mut next = wait();
+    assert!(earlier.iter_mut().all(|wait| wait.now_or_never().is_none()));
+    confirmations.record(&voter, sent);
+    assert!(earlier.iter_mut().all(|wait| wait.now_or_never().is_some()));
+    assert!((&mut next).now_or_never().is_none());
+}
