@@ -3,6 +3,7 @@ mod meta;
 mod shard_info;
 mod shared;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +76,17 @@ impl Connection {
         address: &str,
         timeout: Duration,
     ) -> Result<Connection, ClientError> {
-        Ok(Connection::establish(identity, address, timeout, Progress::default()).await?.0)
+        Ok(Connection::establish(identity, address, None, timeout, Progress::default()).await?.0)
+    }
+
+    /// Like [`Connection::open_as`], for one `host` among those that the name in `address` leads to.
+    pub async fn open_via(
+        identity: &Identity,
+        address: &str,
+        host: SocketAddr,
+        timeout: Duration,
+    ) -> Result<Connection, ClientError> {
+        Ok(Connection::establish(identity, address, Some(host), timeout, Progress::default()).await?.0)
     }
 
     /// Like [`Connection::open_as`], but reports its progress, and also returns an estimate of the round trip.
@@ -84,12 +95,13 @@ impl Connection {
     pub(crate) fn establish<'a>(
         identity: &'a Identity,
         address: &'a str,
+        host: Option<SocketAddr>,
         timeout: Duration,
         progress: Progress,
     ) -> BoxFuture<'a, Result<(Connection, Duration), ClientError>> {
         Box::pin(async move {
             let Opened { reader, writer, round_trip } =
-                socket::open(address, identity, timeout, progress).await?;
+                socket::open(address, host, identity, timeout, progress).await?;
             let shared = Arc::new(Shared {
                 address: address.into(),
                 identity: identity.clone(),

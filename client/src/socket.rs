@@ -51,8 +51,11 @@ pub(crate) struct Opened {
 }
 
 /// Connects to `host:port` and performs the handshake. Each step may take `step_timeout`. Every error is determinate.
+///
+/// `host` selects one of the name's addresses; by default, the first that responds is used.
 pub(crate) async fn open(
     address: &str,
+    host: Option<SocketAddr>,
     identity: &Identity,
     step_timeout: Duration,
     progress: Progress,
@@ -62,7 +65,10 @@ pub(crate) async fn open(
     }
     let steps = progress.subscribe();
     let set_up = async {
-        let addresses = resolve(address).await?;
+        let addresses = match host {
+            Some(host) => vec![host],
+            None => resolve(address).await?,
+        };
         progress.send_replace(Step::Connect);
         let socket = connect_to_any(&addresses, step_timeout).await?;
         progress.send_replace(Step::Handshake(0));

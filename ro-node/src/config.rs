@@ -41,19 +41,22 @@ declare_settings! {
             placeholder: "HOST[:PORT]",
             help: "Address of the RW, or of any node that knows it; an RO joins the cluster through it",
         },
-        pub(crate) read_lease: Switch {
+        pub read_lease: Switch {
             default: Switch::Off,
             parse: "de::keyword",
             section: (Commits, 70),
             placeholder: "on|off",
-            help: "As an RO over tcp or verbs, serve strong reads without a round trip to the RW; every \
-                   commit then waits for this node to receive it",
+            help: "Serve strong reads without a round trip, by trusting this host's clock. While the node is \
+                   an RO over tcp or verbs, every commit then waits for it",
         },
     }
     other_fields {
         /// The node's setting `commit`, if it names a mode. The RO only reports it (F21).
         #[serde(skip)]
         pub commit_setting: Option<CommitMode> = None,
+        /// Whether an empty RO that knows no other node waits for an RW to call it, as an `rw-node` that has lost its disk does (F1).
+        #[serde(skip)]
+        pub awaits_redirect: bool = false,
     }
 }
 

@@ -159,7 +159,7 @@ fn open_state(
     let configured = config.rw().into_iter().chain(config.peers()).map(str::to_owned).collect();
     let seeds = SeedAddresses::new(configured, members, (node, host.address.clone()));
     // A node with a log starts anyway: it may be the only survivor, and can be promoted.
-    if seeds.is_empty() && identity.is_none() {
+    if seeds.is_empty() && identity.is_none() && !config.awaits_redirect {
         return Err(RoError::NobodyToFollow);
     }
     let mut state = State::new(rw, host.timer, initial, cluster_id, seeds, pledge, stop);

@@ -197,7 +197,7 @@ impl Connector {
             let opened = tokio::select! {
                 biased;
                 () = done.closed() => return,
-                opened = Connection::establish(&identity, &address, STEP_TIMEOUT, progress) => opened,
+                opened = Connection::establish(&identity, &address, None, STEP_TIMEOUT, progress) => opened,
             };
             done.send_replace(Some(opened.map(|(connection, round_trip)| {
                 Arc::new(Link {

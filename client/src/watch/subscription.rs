@@ -105,7 +105,7 @@ impl Subscription {
         timeout: Duration,
     ) -> Result<Subscription, ClientError> {
         let Opened { reader, writer: socket, .. } =
-            socket::open(address, identity, timeout, Progress::default()).await?;
+            socket::open(address, None, identity, timeout, Progress::default()).await?;
         let probe_at = Some(expiry(PROBE_INTERVAL));
         Ok(Subscription {
             address: address.into(),

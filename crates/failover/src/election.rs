@@ -131,6 +131,8 @@ fn expected_promise(node: &NodeView) -> Promise {
 pub struct Elector {
     /// Its latest promise, and until when it defers to that attempt.
     deferral: (Epoch, Duration),
+    /// The same for the latest switchover that it has only seen in a survey.
+    switchover: (Epoch, Duration),
     /// The positions that were published at its last failed attempt.
     failed_with: Vec<Position>,
     backoff: Duration,
@@ -164,6 +166,21 @@ impl Elector {
     /// Whether the node, as last passed to [`Elector::decide`], may campaign against a holder that has failed.
     pub fn may_challenge(&self, node: &NodeView, now: Duration) -> bool {
         node.role == NodeRole::Ro && self.ineligible(node, false, now).is_none()
+    }
+
+    /// F7. Whether an election must wait, because the RW among `nodes` has stepped down for a promotion whose request has yet
+    /// to take effect on `own`, as on a slow disk.
+    pub fn defers_to_switchover(&mut self, own: &NodeView, nodes: &[NodeView], now: Duration) -> bool {
+        let started = nodes.iter().map(|node| node.epoch).max().unwrap_or_default();
+        let previous_rws = nodes.iter().filter(|node| node.epoch == started && node.was_last_rw());
+        let promised = previous_rws.map(|rw| rw.promised).max().unwrap_or_default();
+        if promised <= started.max(own.promised) {
+            return false;
+        }
+        if self.switchover.0 != promised {
+            self.switchover = (promised, now + HANDOVER_TIMEOUT);
+        }
+        now < self.switchover.1
     }
 
     /// F15. Nominates the most up-to-date of the responding `nodes` that can serve, or else `own`.

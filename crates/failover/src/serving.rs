@@ -47,6 +47,14 @@ pub fn reconcile(own: &NodeView, member: &NodeView, refused_history: bool) -> Re
     }
 }
 
+/// F20. Whether `node` is an RW that the RO `own` should follow, and does not try already. No RW tells a non-voter that.
+pub fn is_later_rw(own: &NodeView, node: &NodeView) -> bool {
+    let is_same_cluster =
+        own.cluster == node.cluster && own.cluster_id.is_none_or(|id| Some(id) == node.cluster_id);
+    let is_known = own.upstream.as_ref() == Some(&node.advertised);
+    is_same_cluster && node.role == NodeRole::Rw && node.epoch > own.epoch && !is_known
+}
+
 /// F5. Whether the RW of `epoch` steps down for `attempt`, if it is already doing so for `accepted`.
 pub fn may_step_down(epoch: Epoch, accepted: Option<Pledge>, attempt: Pledge) -> bool {
     attempt.epoch > epoch && accepted.is_none_or(|accepted| accepted == attempt)

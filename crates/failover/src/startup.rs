@@ -1,5 +1,7 @@
 //! The role in which a node starts (F1 to F3).
 
+use std::net::SocketAddr;
+
 use headwater_protocol::replication::Members;
 use headwater_protocol::{CommitMode, Epoch};
 use uuid::Uuid;
@@ -29,6 +31,17 @@ pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [Node
     }
     let silent = required.iter().find(|address| !responses.iter().any(|peer| peer.is_at(address)));
     silent.map_or(Bootstrap::Create, |address| Bootstrap::WaitFor(address))
+}
+
+/// F1. One of the hosts behind a name in `peers` that has yet to respond, if any. `has_responded` includes this node.
+///
+/// Each IP version lists the same hosts, and a node may listen on only one. So the version with the most addresses counts, and
+/// on a tie either.
+pub fn silent_host(hosts: &[SocketAddr], has_responded: impl Fn(SocketAddr) -> bool) -> Option<SocketAddr> {
+    let (v4, v6): (Vec<SocketAddr>, Vec<SocketAddr>) = hosts.iter().partition(|host| host.is_ipv4());
+    let most = v4.len().max(v6.len());
+    let longest = [v4, v6].into_iter().filter(|version| version.len() == most);
+    longest.map(|version| version.into_iter().find(|host| !has_responded(*host))).min().flatten()
 }
 
 /// Whether a node's own files allow it to resume as the RW. If so, it asks the members: see [`objection`].
@@ -104,4 +117,25 @@ pub fn objection<'a>(own: &NodeView, responses: &'a [NodeView]) -> Option<(Objec
     };
     let peers = responses.iter().filter(belongs);
     peers.filter_map(|peer| Some((of(peer)?, peer))).min_by_key(|(objection, _)| *objection as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_host_of_one_ip_version_must_respond() {
+        let parse = |text: &str| Vec::from_iter(text.split_whitespace().map(|host| host.parse().unwrap()));
+        for (hosts, responding, expected) in [
+            ("10.0.0.1:1 10.0.0.2:1 10.0.0.3:1", "10.0.0.1:1 10.0.0.2:1", "10.0.0.3:1"),
+            ("10.0.0.1:1 10.0.0.2:1", "10.0.0.1:1 10.0.0.2:1", ""),
+            ("[::1]:1 127.0.0.1:1", "127.0.0.1:1", ""),
+            ("[::1]:1 127.0.0.1:1", "[::1]:1", ""),
+            ("[::1]:1 127.0.0.1:1", "", "127.0.0.1:1"),
+            ("[fd00::1]:1 10.0.0.1:1 10.0.0.2:1", "[fd00::1]:1 10.0.0.1:1", "10.0.0.2:1"),
+        ] {
+            let responding: Vec<SocketAddr> = parse(responding);
+            assert_eq!(silent_host(&parse(hosts), |host| responding.contains(&host)), parse(expected).pop());
+        }
+    }
 }

@@ -279,18 +279,43 @@ impl Host {
                 self.current.end().await;
                 return Err(error);
             }
-            let (permits, guard) = (self.places.clone(), self.guard.clone());
-            let limits = Limits {
-                memory: self.memory.clone(),
-                forwarder: self.forwarder.clone(),
-                ..Limits::new(entry_bytes_max, self.common.deadline)
-            };
-            listener
-                .run_within(service, limits, permits, guard, self.runtime.handle().clone(), ended.clone())
-                .await;
+            self.accept(listener, service, entry_bytes_max, ended).await;
             self.current.end().await;
             Ok(())
         })
+    }
+
+    /// Serves only native connections until `ended`, and signals no readiness. New connections then wait for the first role.
+    pub fn serve_before_start<S: Service>(
+        &self,
+        service: Arc<S>,
+        entry_bytes_max: usize,
+        ended: &Stop,
+    ) -> Result<(), ServerError> {
+        self.intermission.announce(self.common.deadline);
+        self.listener.block_on(async {
+            let listener = self.listen(Server::unbound(self.listen), ended).await?;
+            self.accept(listener, service, entry_bytes_max, ended).await;
+            Ok(())
+        })
+    }
+
+    async fn accept<S: Service>(
+        &self,
+        listener: Listener,
+        service: Arc<S>,
+        entry_bytes_max: usize,
+        ended: &Stop,
+    ) {
+        let limits = Limits {
+            memory: self.memory.clone(),
+            forwarder: self.forwarder.clone(),
+            ..Limits::new(entry_bytes_max, self.common.deadline)
+        };
+        let sessions = self.runtime.handle().clone();
+        listener
+            .run_within(service, limits, self.places.clone(), self.guard.clone(), sessions, ended.clone())
+            .await;
     }
 }
 

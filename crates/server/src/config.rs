@@ -268,13 +268,15 @@ impl Config {
         }
         // An RO without a fixed port is started and stopped casually. As a voter, it would stop a lone RW's writes (F28).
         // The settings for commits and elections are of use only to a voter, so they show that it is meant to be one.
-        let is_casual = config.common.listen.ends_with(":0")
+        let is_casual = config.common.has_ephemeral_port()
             && !["voter", "commit", "election_timeout", "etcd"].into_iter().any(|setting| given.has(setting));
         if program == Program::Ro && is_casual {
             config.ro.voter = Switch::Off;
         }
         let method = config.elections().map(|elections| elections.method);
         config.rw.election_method = method;
+        config.ro.awaits_redirect = program == Program::Rw;
+        config.rw.trusts_clock = config.ro.read_lease == Switch::On;
         config.validate(&given).map_err(|error| ConfigError(given.annotate(&error.0)))?;
         Ok((config, given))
     }

@@ -5,6 +5,7 @@
 
 mod handover;
 mod monitor;
+mod search;
 mod standby;
 mod voters;
 
@@ -38,6 +39,8 @@ pub(crate) struct Failover {
     address: String,
     current: Current,
     peers: Peers,
+    /// The settings `peers` and `rw`.
+    configured: Vec<String>,
     /// The epoch lease.
     lease: Duration,
     elections: Option<Elections>,
@@ -62,6 +65,7 @@ impl Failover {
             address: host.address.clone(),
             current: host.current.clone(),
             peers: Peers::of(host),
+            configured: host.configured_addresses.clone(),
             lease: config.rw.lease(),
             elections,
             stall_timeout: etcd.as_ref().map(|_| config.etcd_ttl).or(without_etcd),
@@ -74,7 +78,7 @@ impl Failover {
         let take_part = async {
             match &self.etcd {
                 Some(etcd) => etcd.stand_by(&self).await,
-                None => Standby::new(&self, Voters::new(&self)).run().await,
+                None => _ = tokio::join!(Standby::new(&self, Voters::new(&self)).run(), self.search_for_rw()),
             }
         };
         tokio::select! {
@@ -118,8 +122,8 @@ pub(crate) trait Arbiter {
     /// What is known about the cluster apart from the nodes' statuses.
     async fn electorate(&mut self) -> Result<Electorate, Blocked>;
 
-    /// Records the survey that precedes an election. Returns whether the election must wait.
-    fn defers(&mut self, nodes: &[NodeView], now: Duration) -> bool;
+    /// Records the survey that precedes an election, which starts with this node. Returns whether the election must wait.
+    fn defers(&mut self, nodes: &[NodeView], elector: &mut Elector, now: Duration) -> bool;
 
     /// Runs `request`, unless another node has come first or the RW has recovered. Returns whether it has run.
     async fn promote(&mut self, campaign: Campaign<'_>, request: Request) -> Result<bool, Blocked>;

@@ -393,6 +393,16 @@ impl Node {
                     dir.path().display()
                 )));
             }
+            if self.is_expected_by_cluster()? {
+                warn!(
+                    "the nodes of an existing cluster expect their RW at this address; starting as an RO. Unless they elect another \
+                     RW, run `headwater promote`. To bootstrap a new cluster, stop them and restart this node"
+                );
+                return Ok(Role::Ro(self.empty()));
+            }
+            if self.host.stop.is_stopped() {
+                return Ok(Role::Ro(self.empty()));
+            }
             let identity =
                 LogIdentity::bootstrap(&self.config.common.cluster, self.config.rw.segment_bytes());
             self.set_affiliation(Affiliation::Bootstrapping(identity.cluster_id));
@@ -436,6 +446,15 @@ impl Node {
             kept,
             archive: self.archive.clone(),
         }))
+    }
+
+    /// F1. Whether this empty node's address belongs to a cluster that its settings do not show.
+    fn is_expected_by_cluster(&self) -> Result<bool, RunError> {
+        // `peers` and etcd would have shown that cluster, and no node expects its RW at a port that was just chosen.
+        let is_settled = self.config.ro.peers().next().is_some()
+            || self.coordination.is_some()
+            || self.config.common.has_ephemeral_port();
+        Ok(!is_settled && startup::is_called_by_cluster(&self.host, self.config.rw.entry_bytes_max())?)
     }
 
     fn set_affiliation(&self, affiliation: Affiliation) {

@@ -1,6 +1,10 @@
 //! This node's requests to the cluster. Those for the node itself bypass the network.
 
+mod kept;
+
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,6 +17,8 @@ use headwater_security::Identity;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tracing::debug;
+
+use self::kept::KeptConnections;
 
 /// How long a node may take to accept a connection, and then to send its status.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,6 +41,8 @@ pub(crate) struct Peers {
     /// An address for which surveys wait only briefly, and for how long.
     silent: Option<(String, Duration)>,
     status_timeout: Duration,
+    /// `None` if each request opens its own connection. Clones share them.
+    kept: Option<Arc<KeptConnections>>,
 }
 
 impl Peers {
@@ -47,6 +55,7 @@ impl Peers {
             configured: host.configured_addresses.clone(),
             silent: None,
             status_timeout: STATUS_TIMEOUT,
+            kept: None,
         }
     }
 
@@ -56,6 +65,48 @@ impl Peers {
 
     pub(crate) fn with_timeout(self, status_timeout: Duration) -> Peers {
         Peers { status_timeout, ..self }
+    }
+
+    /// Lets requests that follow each other closely share a connection.
+    pub(crate) fn keeping_connections(self) -> Peers {
+        Peers { kept: Some(Arc::default()), ..self }
+    }
+
+    /// Starts to open a connection for a request that may follow, if connections are kept.
+    pub(crate) fn connect_ahead(&self, address: &str) {
+        let Some(kept) = self.kept.as_ref().filter(|_| address != self.address) else { return };
+        let identity = self.identity.clone();
+        let to = address.to_owned();
+        kept.expect(
+            address,
+            tokio::spawn(async move { Connection::open_as(&identity, &to, STATUS_TIMEOUT).await }),
+        );
+    }
+
+    pub(crate) fn close_connections(&self) {
+        self.kept.iter().for_each(|kept| kept.clear());
+    }
+
+    async fn connect(&self, address: &str, timeout: Duration) -> Result<Connection, ClientError> {
+        if let Some(kept) = &self.kept
+            && let Some(connection) = kept.take(address).await
+        {
+            return connection;
+        }
+        Connection::open_as(&self.identity, address, timeout).await
+    }
+
+    fn keep(&self, connection: Connection) {
+        if let Some(kept) = &self.kept {
+            kept.keep(connection);
+        }
+    }
+
+    /// The node at one `host` among those that the name in `address` leads to.
+    pub(crate) async fn view_via(&self, address: &str, host: SocketAddr) -> Option<NodeView> {
+        let connection =
+            Connection::open_via(&self.identity, address, host, self.status_timeout).await.ok()?;
+        Some(NodeView::of(address, &connection.status(self.status_timeout).await.ok()?))
     }
 
     /// Has no effect if another address is silent already.
@@ -126,7 +177,10 @@ impl ControlPlane for Peers {
             let report = spawn_blocking(move || Handle::current().block_on(current.status(timeout)));
             report.await.ok().flatten().ok_or(Error::Stopping)?
         } else {
-            Connection::open_as(&self.identity, address, timeout).await?.status(timeout).await?
+            let connection = self.connect(address, timeout).await?;
+            let report = connection.status(timeout).await?;
+            self.keep(connection);
+            report
         };
         Ok(NodeView::of(address, &report))
     }
@@ -135,6 +189,9 @@ impl ControlPlane for Peers {
         if address == self.address {
             return Ok(self.current.execute(order, timeout).await?);
         }
-        Connection::open_as(&self.identity, address, timeout).await?.order(order, timeout).await
+        let connection = self.connect(address, timeout).await?;
+        let obeyed = connection.order(order, timeout).await?;
+        self.keep(connection);
+        Ok(obeyed)
     }
 }

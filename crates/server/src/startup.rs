@@ -1,21 +1,27 @@
 //! Asks the other nodes whether this one may start as the RW (F1 to F3).
 
+mod listen;
+
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use headwater_failover::startup::{
     Bootstrap, Objection, bootstrap, expected_voters, is_lone_copy, may_resume, needs_promotion, objection,
+    silent_host,
 };
 use headwater_failover::{NodeView, addresses_to_ask, is_isolated};
 use headwater_node::Host;
 use headwater_protocol::EpochStart;
 use headwater_protocol::replication::Member;
 use headwater_protocol::status::FailoverStatus;
+use headwater_resolver::resolve;
 use headwater_wal::{DataDir, OpenError, Recovered, flushing_is_off};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
+pub(crate) use self::listen::{has_decided, is_called_by_cluster};
 use crate::RunError;
 use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
 
@@ -33,13 +39,20 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
             // Filter out this node's own addresses in every round, because its name may not resolve at first.
             let required = others(host, config.peers()).await;
             let optional = others(host, config.rw()).await.pop();
-            let addresses = [&required, optional.as_slice()].concat();
-            let responses = peers.views(&addresses).await;
-            let awaited = match &optional {
-                Some(rw) if began.elapsed() < RW_TIMEOUT && may_be_up(rw).await => &addresses,
-                _ => &required,
-            };
-            match bootstrap(&host.common.cluster, awaited, &responses) {
+            let mut responses = peers.views(optional.as_slice()).await;
+            let mut awaited = Vec::new();
+            for peer in join_all(required.iter().map(|address| ask_peer(host, &peers, address))).await {
+                responses.extend(peer.responses);
+                awaited.extend(peer.silent);
+            }
+            responses.retain(has_decided);
+            if let Some(rw) = &optional
+                && began.elapsed() < RW_TIMEOUT
+                && may_be_up(rw).await
+            {
+                awaited.push(rw.clone());
+            }
+            match bootstrap(&host.common.cluster, &awaited, &responses) {
                 Bootstrap::Create => {
                     if let Some(rw) = optional.filter(|rw| responses.iter().all(|peer| !peer.is_at(rw))) {
                         warn!(
@@ -53,7 +66,7 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
                     if reported.replace(peer.to_owned()).as_deref() != Some(peer) {
                         warn!(
                             peer,
-                            "waiting for a peer to respond before bootstrapping; `peers` must list this node by its advertised address, and the others must run ro-node"
+                            "waiting for a peer to respond before bootstrapping; `peers` must list the nodes by their advertised addresses, and the others must run ro-node"
                         );
                     }
                 }
@@ -66,6 +79,38 @@ pub(crate) fn may_bootstrap(host: &Host, config: &headwater_ro_node::Config) -> 
         }
     };
     until_stopped(host, decide).unwrap_or(false)
+}
+
+/// What one address in `peers` has yielded.
+struct Asked {
+    responses: Vec<NodeView>,
+    /// The host that has yet to respond, if any.
+    silent: Option<String>,
+}
+
+/// Asks every other host that `address` leads to, because one name can stand for all nodes.
+async fn ask_peer(host: &Host, peers: &Peers, address: &str) -> Asked {
+    let hosts = resolve(address).await.unwrap_or_default();
+    let mut responses = Vec::new();
+    let mut silent_hosts = Vec::new();
+    let ask = async |at: SocketAddr| {
+        let is_own = host.is_at(&at.to_string()).await;
+        if is_own { None } else { Some((at, peers.view_via(address, at).await.filter(has_decided))) }
+    };
+    for (at, response) in join_all(hosts.iter().copied().map(ask)).await.into_iter().flatten() {
+        match response {
+            Some(node) => responses.push(node),
+            None => silent_hosts.push(at),
+        }
+    }
+    let silent = match silent_host(&hosts, |at| !silent_hosts.contains(&at)) {
+        Some(at) if hosts.len() > 1 => Some(format!("{address} at {at}")),
+        None if !hosts.is_empty() => None,
+        _ => Some(address.to_owned()),
+    };
+    // A node's own name may also have addresses on which it does not listen.
+    let is_one_node = responses.iter().any(|node| node.advertised == address);
+    Asked { responses, silent: silent.filter(|_| !is_one_node) }
 }
 
 /// F28. How many voters the setting `peers` leads this node to expect, including itself.

@@ -40,8 +40,16 @@ impl State {
             }
             Order::Follow { rw } => {
                 info!(%rw, "redirected to an RW");
-                self.link_info.lock().rw_address.clone_from(&rw);
+                let previous = std::mem::replace(&mut self.link_info.lock().rw_address, rw.clone());
+                // A voter's promise closes its link to the previous RW, but nobody asks a non-voter for one.
+                let is_obsolete = !self.is_voter && previous != rw;
                 self.control.redirect(rw);
+                let upstream = self.upstream.borrow().clone();
+                if let Some(upstream) =
+                    upstream.filter(|upstream| is_obsolete && upstream.lease_left_us() == 0)
+                {
+                    upstream.link.close();
+                }
                 self.wake_follower();
                 Ok(self.acknowledgement())
             }

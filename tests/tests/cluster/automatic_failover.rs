@@ -14,6 +14,7 @@ use headwater_protocol::status::Role;
 use headwater_protocol::{Consistency, Epoch, Error, ShardName};
 use headwater_tests::cluster::{Cluster, Node, PATIENCE, eventually, free_port, until_resumed};
 use headwater_tests::etcd::Etcd;
+use headwater_tests::faulty_host::FaultyHost;
 use headwater_tests::kit::{ClusterExt, NodeExt, until_new_rw};
 use headwater_tests::promotion::hand_over;
 
@@ -310,4 +311,21 @@ async fn f11_restarted_ros_wait_for_the_rw_but_not_forever() {
         until_new_rw(&Vec::from_iter(cluster.nodes().skip(usize::from(!rw_returns))), Epoch::new(1)).await;
         assert_eq!(logged(&cluster, "may lack acknowledged writes"), !rw_returns);
     }
+}
+
+/// The leader key is vacant during the switchover, and the slow RO's status shows no promise yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn f7_a_voter_with_a_slow_disk_does_not_campaign_during_a_switchover() {
+    let etcd = Etcd::start().await;
+    let mut cluster = cluster(&etcd, "30s", "flushed 1").await;
+    let slow = FaultyHost::of(&mut cluster.ros[0], cluster.dir.path());
+    cluster.ros[0].restart().await;
+    cluster.until_all_count().await;
+    append(&cluster.client().await, "before").await;
+    cluster.all_persisted().await;
+    slow.set_state_hangs(true);
+    let epoch = hand_over(&cluster.client().await, "ro1").await.epoch;
+    slow.set_state_hangs(false);
+    assert_eq!(until_new_rw(&Vec::from_iter(cluster.nodes()), Epoch::new(1)).await, ("ro1".into(), epoch));
+    assert!(!cluster.ros[0].log().contains("leader lease acquired"), "{}", cluster.ros[0].log());
 }

@@ -4,6 +4,7 @@
 
 mod choices;
 mod copies;
+mod readers;
 mod shrinking;
 
 use std::time::Duration;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -278,6 +279,7 @@ impl Node {
         for (flag, value) in &self.flags {
             command.arg(format!("--{flag}")).arg(value);
         }
+        command.args(self.peers_for_bootstrap().into_iter().flat_map(|peers| ["--peers", peers]));
         // What is set for nodes of another cluster is not meant for this one.
         for (variable, _) in std::env::vars_os() {
             if variable.to_string_lossy().starts_with("HEADWATER_") {
@@ -290,6 +292,18 @@ impl Node {
         command.process_group(0);
         self.process = Some(command.spawn().map_err(LaunchError::file("start", &program))?);
         Ok(())
+    }
+
+    /// Its own address, if it would otherwise listen for seconds before it bootstraps (F1). An empty `peers` keeps that wait.
+    fn peers_for_bootstrap(&self) -> Option<&str> {
+        let has_files = |dir: &OsString| fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some());
+        let would_listen = self.program.starts_with("rw-node")
+            && !["peers", "config"].iter().any(|flag| self.flags.contains_key(flag))
+            && !["HEADWATER_PEERS", "HEADWATER_CONFIG"].iter().any(|name| self.variables.contains_key(name))
+            && !self.flags.get("data-dir").is_some_and(has_files);
+        let listen = self.flags.get("listen")?.to_str()?;
+        let is_fixed = listen.parse().is_ok_and(|at: SocketAddr| at.port() != 0 && !at.ip().is_unspecified());
+        (would_listen && is_fixed).then_some(listen)
     }
 
     /// Starts it and waits until it serves.

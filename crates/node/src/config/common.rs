@@ -323,6 +323,11 @@ impl Common {
         Common { name: name.into(), listen: listen.into(), ..Common::defaults() }
     }
 
+    /// Whether the system chooses the port of `listen`.
+    pub fn has_ephemeral_port(&self) -> bool {
+        self.listen.ends_with(":0")
+    }
+
     /// The data directory, if the node has one.
     pub fn data_dir(&self) -> Option<PathBuf> {
         match self.data_dir.as_deref() {

@@ -55,8 +55,8 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Fetches timestamps for reads that arrived together. The future ends by `deadline`, and returns whether they
-    /// caused a fetch. The connection's other requests continue meanwhile.
+    /// Fetches timestamps, or on the RW a confirmation, for reads that arrived together. The future ends by `deadline`, and returns
+    /// whether they caused a fetch. The connection's other requests continue meanwhile.
     fn prefetch(
         &self,
         _reads: &mut dyn Iterator<Item = Lookup>,

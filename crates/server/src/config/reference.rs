@@ -39,7 +39,7 @@ fn note(section: Section) -> &'static str {
              [automatic failover](../operations/elections.md) and [etcd](../operations/etcd.md)."
         }
         Section::Commits => {
-            "All but `read_lease` apply while the node is the RW, so set them alike on all nodes. See \
+            "All but `read_lease` apply only while the node is the RW, so set them alike on all nodes. See \
              [commit modes](../guides/consistency.md#commit-modes), [read leases](../operations/read-leases.md) \
              and [embedded replicas](../guides/embedded.md)."
         }

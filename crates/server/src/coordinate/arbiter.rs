@@ -146,9 +146,9 @@ impl Arbiter for KeyArbiter<'_> {
         })
     }
 
-    /// The key keeps two attempts apart.
-    fn defers(&mut self, _: &[NodeView], _: Duration) -> bool {
-        false
+    /// The key keeps two elections apart, but it is vacant during a switchover.
+    fn defers(&mut self, nodes: &[NodeView], elector: &mut Elector, now: Duration) -> bool {
+        nodes.first().is_some_and(|own| elector.defers_to_switchover(own, nodes, now))
     }
 
     async fn promote(&mut self, campaign: Campaign<'_>, request: Request) -> Result<bool, Blocked> {

@@ -21,6 +21,8 @@ const IDLE_POLL: Duration = Duration::from_millis(500);
 pub(crate) struct Standby<'a, A> {
     node: &'a Failover,
     arbiter: A,
+    /// It keeps its connections during an outage. Between distant voters, each new one would take several round trips.
+    peers: Peers,
     elector: Elector,
     started: Instant,
     /// When the epoch lease in the last status expires.
@@ -29,6 +31,8 @@ pub(crate) struct Standby<'a, A> {
     monitor: Option<Monitor>,
     /// Whether the next survey waits for slow nodes. After a survey without a quorum, every other one does.
     awaits_slow_nodes: bool,
+    /// Whether the epoch lease held at the last check.
+    was_leased: bool,
     reason: LastReason,
     /// What this node's status says about elections.
     status: ElectionStatus,
@@ -39,11 +43,13 @@ impl<'a, A: Arbiter> Standby<'a, A> {
         Standby {
             node,
             arbiter,
+            peers: node.peers.clone().keeping_connections(),
             elector: Elector::default(),
             started: Instant::now(),
             lease_end: Instant::now(),
             monitor: None,
             awaits_slow_nodes: false,
+            was_leased: false,
             reason: LastReason::default(),
             status: ElectionStatus::default(),
         }
@@ -109,6 +115,14 @@ impl<'a, A: Arbiter> Standby<'a, A> {
         let mut poll = if own.is_some_and(|own| !own.keeps_log) { IDLE_POLL } else { RETRY };
         let voter = own.filter(|own| own.role == NodeRole::Ro && own.keeps_log);
         if let Some((own, incumbent)) = voter.zip(self.arbiter.incumbent()) {
+            if own.is_leased() {
+                self.peers.close_connections();
+            } else if self.was_leased {
+                // The handshakes then overlap the rest of the election timeout.
+                let others = own.members.nodes.iter().filter(|member| member.node != incumbent.node);
+                others.for_each(|member| self.peers.connect_ahead(&member.address));
+            }
+            self.was_leased = own.is_leased();
             self.monitor.take_if(|monitor| monitor.incumbent != incumbent);
             let monitor = self.monitor.get_or_insert_with(|| Monitor::new(incumbent, self.node));
             let fault = tokio::select! {
@@ -147,14 +161,14 @@ impl<'a, A: Arbiter> Standby<'a, A> {
         let electorate = self.arbiter.electorate().await?;
         self.elector.floor = electorate.floor;
         let limit = if self.awaits_slow_nodes { SLOW_STATUS_TIMEOUT } else { STATUS_TIMEOUT };
-        let peers = self.node.peers.clone().with_seeds(electorate.seeds).with_timeout(limit);
+        let peers = self.peers.clone().with_seeds(electorate.seeds).with_timeout(limit);
         let peers = self.monitor.iter().fold(peers, |peers, monitor| monitor.spare_wait(peers));
         // This survey only saves futile attempts. The promotion takes its own.
         let nodes = peers.survey_for_promotion().await?;
         let Some(own) = nodes.first() else { return Ok(()) };
         let published = electorate.published.unwrap_or_else(|| positions_of(&nodes));
         let now = self.started.elapsed();
-        if self.arbiter.defers(&nodes, now) || !self.elector.may_attempt(&published, now) {
+        if self.arbiter.defers(&nodes, &mut self.elector, now) || !self.elector.may_attempt(&published, now) {
             return Ok(());
         }
         self.awaits_slow_nodes = !self.awaits_slow_nodes;

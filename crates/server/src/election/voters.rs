@@ -6,16 +6,25 @@
 use std::future::pending;
 use std::time::Duration;
 
-use headwater_client::run_promotion;
+use futures_util::future::join_all;
+use headwater_client::{ControlPlane, run_promotion};
 use headwater_failover::election::Elector;
 use headwater_failover::promotion::{Mode, Request};
-use headwater_failover::{Comeback, Incumbent, NodeView, VoterView, permitted_method};
+use headwater_failover::{Comeback, Incumbent, NodeRole, NodeView, VoterView, permitted_method};
+use headwater_protocol::Epoch;
 use headwater_protocol::election::ElectionMethod;
+use headwater_protocol::order::Order;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Arbiter, Blocked, Campaign, Electorate, Failover, Next};
 use crate::last_reason::LastReason;
 use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
+
+/// How long the winner of an election tries to redirect the other voters.
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two checks whether its candidate serves.
+const CANDIDATE_POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Voters {
     peers: Peers,
@@ -89,7 +98,7 @@ impl Arbiter for Voters {
         Ok(Electorate::default())
     }
 
-    fn defers(&mut self, nodes: &[NodeView], now: Duration) -> bool {
+    fn defers(&mut self, nodes: &[NodeView], _: &mut Elector, now: Duration) -> bool {
         self.timeout.is_none_or(|timeout| self.view.defers(nodes, timeout, now))
     }
 
@@ -99,9 +108,25 @@ impl Arbiter for Voters {
             warn!(rw = name, %epoch, why = %fault, "starting an election to replace the RW");
         }
         request.mode = Mode::QuorumElection;
-        // The loop watches the candidate, which redirects the ROs once it serves (F9).
+        // The loop watches the candidate, and ends if that is this node.
         request.on_behalf = true;
-        run_promotion(&campaign.peers, &request).await?;
+        let (promoted, address) = run_promotion(&campaign.peers, &request).await?;
+        let others = campaign.nodes.iter().filter(|node| node.address != address);
+        let others = Vec::from_iter(others.map(|node| node.address.clone()));
+        tokio::spawn(timeout(REDIRECT_TIMEOUT, redirect(campaign.peers, address, promoted.epoch, others)));
         Ok(true)
     }
+}
+
+/// Sends the nodes at `others` to the candidate at `address`, once that serves `epoch`. The new RW does so too (F9), but it has to open
+/// its connections first.
+async fn redirect(peers: Peers, address: String, epoch: Epoch, others: Vec<String>) {
+    let rw = loop {
+        match peers.view(&address, REDIRECT_TIMEOUT).await {
+            Ok(node) if node.role == NodeRole::Rw && node.epoch == epoch => break node.advertised,
+            _ => sleep(CANDIDATE_POLL).await,
+        }
+    };
+    let order = Order::Follow { rw };
+    join_all(others.iter().map(|other| peers.command(other, &order, REDIRECT_TIMEOUT))).await;
 }
