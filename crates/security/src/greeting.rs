@@ -179,17 +179,15 @@ async fn log_in(
     let challenge = receive(stream).await.map_err(interrupted)?;
     let proof = scram.prove(&challenge, secret, keys).map_err(|_| refused())?;
     send(stream, proof.message.as_bytes()).await?;
-    match receive(stream).await {
-        Ok(signature) => proof.verify(&signature).map_err(|_| refused()),
-        // A node rejects credentials by closing the connection here, and nowhere else.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(refused()),
-        Err(error) => Err(interrupted(error)),
-    }
+    // Only a message rejects the credentials. A proxy closes the connection in the same way whatever has happened to the node.
+    let verdict = receive(stream).await.map_err(interrupted)?;
+    proof.verify(&verdict).map_err(|_| refused())
 }
 
 /// The node failed or stalled. That says nothing about the credentials, so the caller may retry.
 fn interrupted(error: io::Error) -> HandshakeError {
-    io::Error::new(error.kind(), format!("connection lost during authentication: {error}")).into()
+    let why = format!("connection lost during authentication: {error}. If this persists, see the node's log");
+    io::Error::new(error.kind(), why).into()
 }
 
 /// Sends one authentication message.
@@ -224,6 +222,7 @@ mod tests {
         /// The unread bytes make this a reset.
         DuringProof,
         AfterProof,
+        AfterRejection,
     }
 
     async fn failure(close: Close) -> HandshakeError {
@@ -238,8 +237,11 @@ mod tests {
             let nonce = first.split_once(",r=").unwrap().1;
             send(&mut stream, format!("r={nonce}x,s=c2FsdA==,i=1").as_bytes()).await.unwrap();
             stream.peek(&mut [0]).await.unwrap();
-            if matches!(close, Close::AfterProof) {
+            if !matches!(close, Close::DuringProof) {
                 receive(&mut stream).await.unwrap();
+            }
+            if matches!(close, Close::AfterRejection) {
+                send(&mut stream, b"e=invalid-proof").await.unwrap();
             }
         };
         let keys = KeyCache::default();
@@ -248,11 +250,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_fails_during_authentication_has_not_rejected_the_secret() {
-        for close in [Close::BeforeChallenge, Close::DuringProof] {
+        for close in [Close::BeforeChallenge, Close::DuringProof, Close::AfterProof] {
             let error = failure(close).await;
             assert!(matches!(error, HandshakeError::Io(_)), "{error}");
         }
-        let error = failure(Close::AfterProof).await;
+        let error = failure(Close::AfterRejection).await;
         assert!(matches!(error, HandshakeError::NotAdmitted(_)), "{error}");
     }
 }

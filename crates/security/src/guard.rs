@@ -15,6 +15,8 @@ use crate::{Certificate, Identity, Principal, SecurityError, Stream, Users, Wire
 
 /// The first byte of a TLS connection (RFC 8446, 5.1). No other protocol of a node starts with it.
 const HANDSHAKE: u8 = 22;
+/// The last message of a failed authentication (RFC 5802, 7). It is the same for an unknown user.
+const REJECTION: &[u8] = b"e=invalid-proof";
 
 /// The authentication and TLS requirements of all of a node's listeners.
 #[derive(Clone, Default)]
@@ -58,8 +60,8 @@ impl Guard {
         }
     }
 
-    /// Like [`Guard::log_in`], but resets the connection if a role change, timeout or crash interrupts the exchange. After a normal close, the
-    /// client would conclude that its secret is wrong, and not retry.
+    /// Like [`Guard::log_in`], but resets the connection if a role change, timeout or crash interrupts the exchange. A client of
+    /// release db3af3b2 takes a normal close for a rejection, and does not retry.
     pub async fn authenticate(&self, stream: &mut Stream<TcpStream>) -> io::Result<Principal> {
         if self.users.is_none() {
             return Ok(Principal::unrestricted());
@@ -90,8 +92,11 @@ impl Guard {
         let name = String::from_utf8_lossy(name);
         let (server_first, challenge) = users.challenge(&name, client_first).map_err(|_| denied(&name))?;
         send(stream, server_first.as_bytes()).await?;
-        let (server_final, principal) =
-            challenge.answered(&receive(stream).await?).map_err(|_| denied(&name))?;
+        let Ok((server_final, principal)) = challenge.answered(&receive(stream).await?) else {
+            // The rejection is logged, whether or not the client has waited for it.
+            let _ = send(stream, REJECTION).await;
+            return Err(denied(&name));
+        };
         send(stream, server_final.as_bytes()).await?;
         Ok(principal)
     }
