@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use headwater_protocol::replication::Members;
+use headwater_protocol::replication::{Hello, Members};
 use headwater_protocol::{CommitMode, Epoch};
 use uuid::Uuid;
 
@@ -33,14 +33,18 @@ pub fn bootstrap<'a>(cluster: &str, required: &'a [String], responses: &'a [Node
     silent.map_or(Bootstrap::Create, |address| Bootstrap::WaitFor(address))
 }
 
+/// How many hosts the addresses of one name stand for. Each IP version lists the same hosts, so the one with the most counts.
+pub fn count_hosts(addresses: &[SocketAddr]) -> usize {
+    let v4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+    v4.max(addresses.len() - v4)
+}
+
 /// F1. One of the hosts behind a name in `peers` that has yet to respond, if any. `has_responded` includes this node.
 ///
-/// Each IP version lists the same hosts, and a node may listen on only one. So the version with the most addresses counts, and
-/// on a tie either.
+/// A node may listen on only one IP version, so either one suffices if it lists [all hosts](count_hosts).
 pub fn silent_host(hosts: &[SocketAddr], has_responded: impl Fn(SocketAddr) -> bool) -> Option<SocketAddr> {
     let (v4, v6): (Vec<SocketAddr>, Vec<SocketAddr>) = hosts.iter().partition(|host| host.is_ipv4());
-    let most = v4.len().max(v6.len());
-    let longest = [v4, v6].into_iter().filter(|version| version.len() == most);
+    let longest = [v4, v6].into_iter().filter(|version| version.len() == count_hosts(hosts));
     longest.map(|version| version.into_iter().find(|host| !has_responded(*host))).min().flatten()
 }
 
@@ -66,6 +70,26 @@ pub fn distrusts_commit(doubt: Option<Epoch>, stored: Option<CommitMode>, config
 /// more of its log.
 pub fn is_lone_copy(id: Uuid, doubt: Option<Epoch>, members: &Members) -> bool {
     doubt == Some(Epoch::MAX) && matches!(&members.nodes[..], [only] if only.node == id)
+}
+
+/// What a node that has nobody to ask must assume, in order to serve alone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Assumption {
+    /// F1. Its data directory is empty, and there is no cluster yet.
+    NoCluster,
+    /// F17. It is a [lone copy](is_lone_copy), and the cluster with this id has had no other voter since.
+    OnlyVoter(Uuid),
+}
+
+impl Assumption {
+    /// Whether it is false, given that a replica looks for its RW at this node's address.
+    pub fn is_refuted_by(self, caller: &Hello) -> bool {
+        match self {
+            Assumption::NoCluster => caller.cluster_id.is_some() && !caller.is_embedded(),
+            // A non-voter has acknowledged no write, and must not block the restore of a one-node cluster.
+            Assumption::OnlyVoter(cluster_id) => caller.cluster_id == Some(cluster_id) && caller.keeps_log,
+        }
+    }
 }
 
 /// F28. How many voters a new cluster expects: this node, and each of its `peers` that has not responded as a non-voter.

@@ -47,12 +47,19 @@ fn initial_auto_mode(host: &Host, config: &Config) -> CommitMode {
     auto_mode(startup::count_expected_voters(host, &config.ro).min(2))
 }
 
-/// F17. Replaces the `local` of a copied directory, if its cluster may have left that mode since.
-pub(crate) fn distrust_copy(host: &Host, config: &Config, dir: &DataDir) -> Result<(), OpenError> {
+/// F17. Replaces the `local` of a copied directory, if its cluster may have left that mode since. With
+/// `is_outgrown`, a voter that the copy does not know has called.
+pub(crate) fn distrust_copy(
+    host: &Host,
+    config: &Config,
+    dir: &DataDir,
+    is_outgrown: bool,
+) -> Result<(), OpenError> {
     if dir.doubt()? != Some(Epoch::MAX) {
         return Ok(());
     }
     let configured = match config.commit_setting.unwrap_or(stored(dir)?.choice()) {
+        CommitChoice::Auto if is_outgrown => auto_mode(2),
         // A copy that has discarded its members' addresses is apart from them (F24).
         CommitChoice::Auto if addresses_to_ask(dir.members()?.nodes.iter(), &[]).len() > 1 => auto_mode(2),
         CommitChoice::Auto => initial_auto_mode(host, config),

@@ -31,6 +31,7 @@ use std::time::Instant;
 
 use headwater_archive::Archive;
 use headwater_failover::leader_lease::lease_wait_start;
+use headwater_failover::startup::{Assumption, is_lone_copy};
 use headwater_forward::Forwarder;
 use headwater_node::config::{ConfigError, Fsync, Switch};
 use headwater_node::memory::{Limits, Loading, configure_allocator};
@@ -393,7 +394,7 @@ impl Node {
                     dir.path().display()
                 )));
             }
-            if self.is_expected_by_cluster()? {
+            if self.is_refuted(Assumption::NoCluster)? {
                 warn!(
                     "the nodes of an existing cluster expect their RW at this address; starting as an RO. Unless they elect another \
                      RW, run `headwater promote`. To bootstrap a new cluster, stop them and restart this node"
@@ -420,11 +421,20 @@ impl Node {
         if self.program == Program::Rw {
             startup::resolve_lone_copy(&self.host, &self.config.ro, dir)?;
         }
-        commit_mode::distrust_copy(&self.host, &self.config, dir)?;
+        let is_outgrown = is_lone_copy(dir.node(), dir.doubt()?, &members)
+            && self.is_refuted(Assumption::OnlyVoter(recovered.identity.cluster_id))?;
+        if is_outgrown {
+            warn!(
+                "the cluster has grown since this data directory was copied; starting as an RO. Unless the other voters elect an \
+                 RW, run `headwater promote`. To serve the copy alone, stop them and restart this node"
+            );
+        }
+        commit_mode::distrust_copy(&self.host, &self.config, dir, is_outgrown)?;
         // With etcd, every node with a log starts as an RO and takes part in the election. An RW that changes the
         // commit mode keeps the leader key instead.
         let keeps_key = |etcd: &Arc<Coordination>| requested.is_some() && etcd.leader_lease().is_some();
-        let may_resume = self.config.ro.is_voter() && self.coordination.as_ref().is_none_or(keeps_key);
+        let may_resume =
+            !is_outgrown && self.config.ro.is_voter() && self.coordination.as_ref().is_none_or(keeps_key);
         if may_resume && startup::resumes(&self.host, dir, &recovered, options.quiet_since)? {
             recovered.fits(self.config.rw.ring_bytes())?;
             if recovered.end.lsn < whole {
@@ -448,13 +458,14 @@ impl Node {
         }))
     }
 
-    /// F1. Whether this empty node's address belongs to a cluster that its settings do not show.
-    fn is_expected_by_cluster(&self) -> Result<bool, RunError> {
+    /// F1, F17. Whether a cluster that this node's settings do not show expects its RW at this address, contrary to `assumption`.
+    fn is_refuted(&self, assumption: Assumption) -> Result<bool, RunError> {
         // `peers` and etcd would have shown that cluster, and no node expects its RW at a port that was just chosen.
         let is_settled = self.config.ro.peers().next().is_some()
             || self.coordination.is_some()
             || self.config.common.has_ephemeral_port();
-        Ok(!is_settled && startup::is_called_by_cluster(&self.host, self.config.rw.entry_bytes_max())?)
+        Ok(!is_settled
+            && startup::is_called_by_cluster(&self.host, assumption, self.config.rw.entry_bytes_max())?)
     }
 
     fn set_affiliation(&self, affiliation: Affiliation) {

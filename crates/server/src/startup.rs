@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-pub(crate) use self::listen::{has_decided, is_called_by_cluster};
+pub(crate) use self::listen::{call_previous_rw, has_decided, is_called_by_cluster};
 use crate::RunError;
 use crate::peers::{Peers, SLOW_STATUS_TIMEOUT};
 

@@ -11,15 +11,15 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use headwater_client::ControlPlane;
 use headwater_failover::serving::is_later_rw;
+use headwater_failover::startup::count_hosts;
 use headwater_failover::{NodeView, addresses_to_ask};
 use headwater_protocol::order::Order;
-use headwater_protocol::replication::is_unknown_address;
 use headwater_resolver::resolve;
 use tokio::time::sleep;
 
 use super::{Failover, LOCAL_TIMEOUT};
 use crate::peers::{Peers, STATUS_TIMEOUT};
-use crate::startup::has_decided;
+use crate::startup::call_previous_rw;
 
 /// How often this node checks whether it has an epoch lease.
 const LEASE_POLL: Duration = Duration::from_millis(500);
@@ -39,24 +39,8 @@ impl Failover {
                         let _ = self.current.execute(&Order::Follow { rw }, LOCAL_TIMEOUT).await;
                     }
                     () = self.until_changed(&own) => continue,
-                    () = self.call_previous_rw(&own) => {}
+                    () = call_previous_rw(&self.peers, &own, &self.address) => {}
                 }
-            }
-            sleep(LEASE_POLL).await;
-        }
-    }
-
-    /// F1. Keeps a node that has lost its disk from bootstrapping at the RW's address. The follower's own calls can be
-    /// seconds apart, while it waits for a node that hangs. Never returns.
-    async fn call_previous_rw(&self, own: &NodeView) {
-        let is_known = |rw: &&String| own.cluster_id.is_some() && !rw.is_empty() && !is_unknown_address(rw);
-        let Some(rw) = own.upstream.as_ref().filter(is_known) else { return pending().await };
-        loop {
-            let node = self.peers.view(rw, STATUS_TIMEOUT).await;
-            if node.is_ok_and(|node| node.cluster == own.cluster && !has_decided(&node)) {
-                // Such a node refuses it, but has then heard of this cluster.
-                let _ =
-                    self.peers.command(rw, &Order::Follow { rw: self.address.clone() }, STATUS_TIMEOUT).await;
             }
             sleep(LEASE_POLL).await;
         }
@@ -101,8 +85,7 @@ impl Failover {
 /// The responding nodes behind a name that leads to several hosts. The follower itself reaches the node behind any other.
 async fn nodes_behind(peers: &Peers, address: &str) -> Vec<NodeView> {
     let hosts = resolve(address).await.unwrap_or_default();
-    let v4_hosts = hosts.iter().filter(|host| host.is_ipv4()).count();
-    if v4_hosts.max(hosts.len() - v4_hosts) < 2 {
+    if count_hosts(&hosts) < 2 {
         return Vec::new();
     }
     let responses = join_all(hosts.iter().map(|host| peers.view_via(address, *host))).await;

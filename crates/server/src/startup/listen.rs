@@ -1,32 +1,43 @@
-//! Listens for a cluster that still expects its RW at this node's address (F1).
+//! Listens for a cluster that still expects its RW at this node's address (F1, F17).
 //!
-//! Without `peers`, an `rw-node` with an empty data directory has nobody to ask. But the ROs of an existing cluster keep
-//! calling here, and a later RW keeps redirecting this member.
+//! Without `peers`, a node whose data directory names no other member has nobody to ask. But the ROs of an existing cluster
+//! keep calling here, and a later RW keeps redirecting this member.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_client::ControlPlane;
 use headwater_failover::NodeView;
+use headwater_failover::startup::Assumption;
 use headwater_node::{Counters, Handled, Host, Operation, Origin, Reply, ServerError, Service, Stop};
 use headwater_protocol::Error;
 use headwater_protocol::order::Order;
-use headwater_protocol::replication::{Refusal, ToRo, ToRw, receive, send};
+use headwater_protocol::replication::{Refusal, ToRo, ToRw, is_unknown_address, receive, send};
 use headwater_protocol::status::{NodeStatus, Role};
 use headwater_security::Wire;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::info;
 
-/// An RO calls twice a second. One of release db3af3b2 tries its RW and another node in turn, and pauses for up to a second after each.
+use crate::peers::{Peers, STATUS_TIMEOUT};
+
+/// How often an RO without an epoch lease calls.
+const CALL_INTERVAL: Duration = Duration::from_millis(500);
+/// Covers several calls. An RO of release db3af3b2 tries its RW and another node in turn, and pauses for up to a second after each.
 const LISTENING: Duration = Duration::from_millis(2500);
 /// How long an RO that has connected may take to introduce itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether a node of an existing cluster calls within [`LISTENING`].
-pub(crate) fn is_called_by_cluster(host: &Host, entry_bytes_max: usize) -> Result<bool, ServerError> {
+/// Whether a node calls within [`LISTENING`] whose cluster this node must not replace.
+pub(crate) fn is_called_by_cluster(
+    host: &Host,
+    assumption: Assumption,
+    entry_bytes_max: usize,
+) -> Result<bool, ServerError> {
     info!(
         limit = ?LISTENING,
-        "listening for the nodes of an existing cluster before bootstrapping; with `peers`, there is no such wait"
+        "listening for the nodes of an existing cluster before serving alone; with `peers`, there is no such wait"
     );
     let ended = host.role_stop();
     let status = NodeStatus {
@@ -38,7 +49,7 @@ pub(crate) fn is_called_by_cluster(host: &Host, entry_bytes_max: usize) -> Resul
         ..NodeStatus::default()
     };
     let counters = Arc::default();
-    let listener = Arc::new(Listening { status, counters, called: Stop::default() });
+    let listener = Arc::new(Listening { assumption, status, counters, called: Stop::default() });
     let timer = {
         let called = listener.called.clone();
         let ended = ended.clone();
@@ -55,6 +66,21 @@ pub(crate) fn is_called_by_cluster(host: &Host, entry_bytes_max: usize) -> Resul
     Ok(listener.called.is_stopped())
 }
 
+/// The caller's side: tells a node that listens at the address of `own`'s last RW about this cluster. The follower's own calls
+/// can be seconds apart, while it waits for a node that hangs.
+pub(crate) async fn call_previous_rw(peers: &Peers, own: &NodeView, own_address: &str) -> ! {
+    let is_known = |rw: &&String| own.cluster_id.is_some() && !rw.is_empty() && !is_unknown_address(rw);
+    let Some(rw) = own.upstream.as_ref().filter(is_known) else { pending().await };
+    loop {
+        let node = peers.view(rw, STATUS_TIMEOUT).await;
+        if node.is_ok_and(|node| node.cluster == own.cluster && !has_decided(&node)) {
+            // Such a node refuses it, but has then heard of this cluster.
+            let _ = peers.command(rw, &Order::Follow { rw: own_address.into() }, STATUS_TIMEOUT).await;
+        }
+        sleep(CALL_INTERVAL).await;
+    }
+}
+
 /// False for a node that is still listening. It reports no id, and may yet bootstrap.
 pub(crate) fn has_decided(node: &NodeView) -> bool {
     !node.id.is_nil()
@@ -62,6 +88,7 @@ pub(crate) fn has_decided(node: &NodeView) -> bool {
 
 /// Responds like an empty RO, so that clients wait for an RW.
 struct Listening {
+    assumption: Assumption,
     status: NodeStatus,
     counters: Arc<Counters>,
     called: Stop,
@@ -91,9 +118,8 @@ impl Service for Listening {
         spawn_blocking(move || {
             if stream.socket().set_read_timeout(Some(HELLO_TIMEOUT)).is_ok()
                 && let Ok(ToRw::Hello(hello)) = receive(&mut stream)
-                && hello.cluster_id.is_some()
                 && hello.cluster == listening.status.cluster
-                && !hello.is_embedded()
+                && listening.assumption.is_refuted_by(&hello)
             {
                 listening.called.stop();
             }

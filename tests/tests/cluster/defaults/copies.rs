@@ -4,6 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use headwater_tests::kit::until_new_rw;
+
 use super::*;
 
 /// Writes an entry on a lone RW, stops it, and returns a copy of its directory.
@@ -46,6 +48,47 @@ async fn f17_a_copy_from_before_the_cluster_grew_does_not_serve_alone() {
     cluster.ros.iter_mut().for_each(Node::spawn);
     until_mode(cluster.nodes(), Flushed(1)).await;
     assert_eq!(cluster.rw.cli("append s last").expect_json(0).await["seqno"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_without_peers_a_copy_from_before_the_cluster_grew_hears_the_other_voters() {
+    for has_successor in [false, true] {
+        let mut cluster = stopped(2);
+        let copy = copy_prototype(&mut cluster).await;
+        cluster.rw.set("peers", "");
+        cluster.nodes_mut().for_each(Node::spawn);
+        until_mode(cluster.nodes(), Flushed(1)).await.cli("append s later").expect_json(0).await;
+        cluster.rw.kill();
+        if has_successor {
+            until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::NONE).await;
+        } else {
+            // The remaining voter can elect nobody.
+            cluster.ros[1].kill();
+        }
+
+        fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+        fs::rename(copy, cluster.rw.data_dir()).unwrap();
+        cluster.rw.spawn();
+        cluster.rw.logged("the cluster has grown since this data directory was copied").await;
+        if !has_successor {
+            cluster.ros[1].spawn();
+        }
+        until_mode(cluster.nodes(), Flushed(1)).await;
+        assert_eq!(cluster.rw.cli("append s last").expect_json(0).await["seqno"], 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f17_a_non_voter_does_not_block_the_restore_of_a_lone_node() {
+    let mut cluster = stopped(1);
+    let copy = copy_prototype(&mut cluster).await;
+    cluster.rw.start().await;
+    cluster.ros[0].set("voter", "off").start().await;
+    cluster.rw.kill();
+    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+    fs::rename(copy, cluster.rw.data_dir()).unwrap();
+    cluster.rw.set("peers", "").start().await;
+    assert_eq!(cluster.rw.cli("append s restored").expect_json(0).await["seqno"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
