@@ -24,6 +24,7 @@ use headwater_rdma::{LinkError, READ_POLL_MAX, Read, ReadPolling, Transport};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
+use tracing::info;
 
 use crate::replication::replicas::{Replica, Replicas};
 
@@ -116,7 +117,19 @@ impl Confirmations {
             }
             let sent = Instant::now();
             let read = voter.upgrade()?.link.read(region::FOLLOWING, following::IS_FOLLOWING);
-            let is_following = response(read, sent, polling.as_mut()).await.ok()? != 0;
+            let is_following = match response(read, sent, polling.as_mut()).await {
+                Ok(word) => word != 0,
+                // The shipper reports that.
+                Err(LinkError::Closed { .. }) => return None,
+                Err(error) => {
+                    info!(
+                        voter = voter.upgrade()?.name,
+                        %error,
+                        "this voter confirms the RW only by heartbeats, so a strong read here can take half a lease; upgrade it"
+                    );
+                    return None;
+                }
+            };
             is_spare = !is_following || self.cover(arrival);
             if is_following {
                 self.record(&*voter.upgrade()?, sent);

@@ -6,6 +6,7 @@
 //! not their sum, and an RO usually has a record by the time it commits. One RO's position implies nothing
 //! about another's.
 
+mod clocks;
 mod feed;
 mod lease_relay;
 mod queue_limit;
