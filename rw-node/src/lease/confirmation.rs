@@ -12,24 +12,26 @@
 //! Every promotion quorum includes one of those *k* voters. Clock readings only order this host's events: a read of the word
 //! confirms all requests that arrived before it was sent, as a fetch does on an RO (R1).
 //!
-//! A voter's echo of a heartbeat confirms likewise, but up to half a lease later. It covers the voters that are not asked.
+//! A voter's echo of a heartbeat confirms likewise, so a voter whose word cannot be read gets a heartbeat at once.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use headwater_protocol::regions::{following, region};
+use headwater_node::lease_clock_us;
+use headwater_protocol::regions::{following, progress, region};
 use headwater_rdma::{LinkError, READ_POLL_MAX, Read, ReadPolling, Transport};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
-use tracing::info;
 
 use crate::replication::replicas::{Replica, Replicas};
 
 /// A voter whose last answer was not needed is asked only if the others take this long.
 const SPARE_DELAY: Duration = Duration::from_millis(1);
+/// An echo rings no doorbell, so a request that waits for one checks this often.
+const ECHO_POLL: Duration = Duration::from_millis(1);
 /// The resolution of an [`Instant`].
 const TICK: Duration = Duration::from_nanos(1);
 
@@ -66,8 +68,9 @@ impl Confirmations {
 
     /// Asks the voters, and waits until they have confirmed this RW since `arrival`, or until `deadline`.
     pub(crate) async fn obtain(&self, arrival: Instant, deadline: Instant) {
-        raise(&self.wanted, arrival.max(self.started + TICK));
+        // Subscribed first, because the voters are asked only while there is a subscriber.
         let mut confirmed = self.confirmed.subscribe();
+        raise(&self.wanted, arrival.max(self.started + TICK));
         // The caller checks the result itself, together with the other conditions.
         let _ = timeout_at(deadline.into(), confirmed.wait_for(|confirmed| *confirmed > arrival)).await;
     }
@@ -99,7 +102,7 @@ impl Confirmations {
         }
     }
 
-    /// Has one read in flight at most, so a frozen voter costs nothing. Returns once the voter cannot be asked.
+    /// Has one read in flight at most, so a frozen voter costs nothing. Returns once its link has closed.
     async fn ask_on_demand(&self, voter: &Weak<Replica>, mut polling: Option<ReadPolling>) -> Option<!> {
         let mut wanted = self.wanted.subscribe();
         // This voter has nothing to add for earlier arrivals.
@@ -111,24 +114,21 @@ impl Confirmations {
             if is_spare {
                 sleep(SPARE_DELAY).await;
             }
-            // A shipment from a segment can hold the link while it waits for the disk.
-            if self.cover(arrival) || voter.upgrade()?.is_fed_from_segments() {
+            if self.cover(arrival) {
                 continue;
             }
             let sent = Instant::now();
-            let read = voter.upgrade()?.link.read(region::FOLLOWING, following::IS_FOLLOWING);
-            let is_following = match response(read, sent, polling.as_mut()).await {
-                Ok(word) => word != 0,
-                // The shipper reports that.
-                Err(LinkError::Closed { .. }) => return None,
-                Err(error) => {
-                    info!(
-                        voter = voter.upgrade()?.name,
-                        %error,
-                        "this voter confirms the RW only by heartbeats, so a strong read here can take half a lease; upgrade it"
-                    );
-                    return None;
-                }
+            // A shipment from a segment can hold the link while it waits for the disk.
+            let word = if voter.upgrade()?.is_fed_from_segments() {
+                None
+            } else {
+                let read = voter.upgrade()?.link.read(region::FOLLOWING, following::IS_FOLLOWING);
+                Some(response(read, sent, polling.as_mut()).await)
+            };
+            let is_following = match word {
+                Some(Ok(word)) => word != 0,
+                Some(Err(LinkError::Closed { .. })) => return None,
+                None | Some(Err(_)) => self.echoes_heartbeat(voter, arrival).await?,
             };
             is_spare = !is_following || self.cover(arrival);
             if is_following {
@@ -139,6 +139,20 @@ impl Confirmations {
                 unanswered = arrival;
             }
         }
+    }
+
+    /// Has a heartbeat sent now. Returns whether `voter` echoes it while the request of `arrival` still needs that.
+    async fn echoes_heartbeat(&self, voter: &Weak<Replica>, arrival: Instant) -> Option<bool> {
+        let now_us = lease_clock_us();
+        self.replicas.schedule.request_heartbeats(now_us);
+        while !self.cover(arrival) && self.confirmed.receiver_count() > 0 {
+            sleep(ECHO_POLL).await;
+            // On a coarse clock, a heartbeat with an equal reading may have preceded the request.
+            if voter.upgrade()?.word(progress::CLOCK_ECHO) > now_us {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 }
 

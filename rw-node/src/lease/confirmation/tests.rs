@@ -1,3 +1,5 @@
+use std::sync::atomic::Ordering;
+
 use super::*;
 
 fn later() -> Instant {
@@ -39,4 +41,31 @@ async fn one_confirmation_ends_the_waits_of_all_earlier_requests() {
     confirmations.record(&voter, sent);
     assert!(earlier.iter_mut().all(|wait| wait.now_or_never().is_some()));
     assert!((&mut next).now_or_never().is_none());
+}
+
+/// A voter of release db3af3b2 exports no word to read.
+#[tokio::test]
+async fn a_voter_that_cannot_be_read_confirms_by_echoing_a_heartbeat_that_follows_the_request() {
+    let confirmations = Arc::new(Confirmations::new(1, Arc::default()));
+    let voter = confirmations.replicas.add_fake(true);
+    let echo = |clock_us| voter.progress.words()[progress::CLOCK_ECHO].store(clock_us, Ordering::SeqCst);
+    tokio::spawn(confirmations.clone().ask(Arc::downgrade(&voter)));
+    for _ in 0..2 {
+        let arrival_us = lease_clock_us();
+        let arrival = later();
+        let deadline = arrival + Duration::from_secs(30);
+        let respond = async {
+            let wanted_us = || confirmations.replicas.schedule.heartbeat_wanted_us();
+            while wanted_us() <= arrival_us {
+                assert!(Instant::now() < deadline, "no heartbeat was requested");
+                sleep(ECHO_POLL).await;
+            }
+            echo(wanted_us());
+            sleep(ECHO_POLL * 5).await;
+            assert!(!confirmations.hold(arrival), "that heartbeat may be older than the request");
+            echo(wanted_us() + 1);
+        };
+        tokio::join!(confirmations.obtain(arrival, deadline), respond);
+        assert!(confirmations.hold(arrival));
+    }
 }

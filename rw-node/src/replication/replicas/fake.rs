@@ -69,8 +69,8 @@ impl Link for NullLink {
         Ok(true)
     }
 
-    fn read(&self, _: RegionId, _: usize) -> Read {
-        Read::ready(Err(LinkError::Closed { why: CloseReason::Here }))
+    fn read(&self, region: RegionId, _: usize) -> Read {
+        Read::ready(Err(LinkError::NoSuchRegion { region }))
     }
 
     fn closed(&self) -> bool {

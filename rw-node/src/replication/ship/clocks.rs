@@ -22,7 +22,7 @@ struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Whether some replica's first lease waits for a later heartbeat on this link.
+    /// Whether a first lease or a request waits for a later heartbeat on this link.
     fn precedes_request(self, shipper: &Shipper) -> bool {
         shipper.replica.keeps_log && self.clock_us <= shipper.replicas.schedule.heartbeat_wanted_us()
     }
