@@ -69,7 +69,9 @@ pub(crate) fn is_called_by_cluster(
 /// The caller's side: tells a node that listens at the address of `own`'s last RW about this cluster. The follower's own calls
 /// can be seconds apart, while it waits for a node that hangs.
 pub(crate) async fn call_previous_rw(peers: &Peers, own: &NodeView, own_address: &str) -> ! {
-    let is_known = |rw: &&String| own.cluster_id.is_some() && !rw.is_empty() && !is_unknown_address(rw);
+    // With one member, the follower waits for no other, and the call would wrongly tell that member's copy of other voters.
+    let has_grown = own.cluster_id.is_some() && own.members.nodes.len() > 1;
+    let is_known = |rw: &&String| has_grown && !rw.is_empty() && !is_unknown_address(rw);
     let Some(rw) = own.upstream.as_ref().filter(is_known) else { pending().await };
     loop {
         let node = peers.view(rw, STATUS_TIMEOUT).await;

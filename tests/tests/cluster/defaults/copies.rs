@@ -85,6 +85,9 @@ async fn f17_a_non_voter_does_not_block_the_restore_of_a_lone_node() {
     cluster.rw.start().await;
     cluster.ros[0].set("voter", "off").start().await;
     cluster.rw.kill();
+    // Only then does it search for an RW by all means.
+    let has_no_lease = async || cluster.ros[0].status().await.upstream.filter(|rw| rw.lease_ms == 0);
+    eventually("the non-voter's lease has expired", has_no_lease).await;
     fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
     fs::rename(copy, cluster.rw.data_dir()).unwrap();
     cluster.rw.set("peers", "").start().await;
