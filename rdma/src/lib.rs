@@ -112,6 +112,7 @@ mod announce;
 mod poller;
 mod proof;
 mod read_many;
+mod collect;
 mod read_polling;
 mod transfer;
 pub mod shm;
@@ -131,6 +132,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub use bell::BELL_WORDS;
+pub use collect::collect_requests;
 pub use error::{CloseReason, LinkError, Violation};
 pub use export::{Access, EXPORTS_MAX, Export, RegionId};
 #[cfg(headwater_loom)]

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use headwater_node::lease_clock_us;
 use headwater_protocol::regions::{following, progress, region};
-use headwater_rdma::{LinkError, READ_POLL_MAX, Read, ReadPolling, Transport};
+use headwater_rdma::{LinkError, READ_POLL_MAX, Read, ReadPolling, Transport, collect_requests};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
@@ -108,6 +108,8 @@ impl Confirmations {
         // This voter has nothing to add for earlier arrivals.
         let mut unanswered = self.started + TICK;
         let mut is_spare = false;
+        // Whether several requests waited for the last answer. A lone caller should not wait for others.
+        let mut is_shared = false;
         loop {
             let arrival = *wanted.wait_for(|arrival| *arrival >= unanswered).await.ok()?;
             unanswered = arrival + TICK;
@@ -116,6 +118,9 @@ impl Confirmations {
             }
             if self.cover(arrival) {
                 continue;
+            }
+            if is_shared {
+                collect_requests(|| self.confirmed.receiver_count()).await;
             }
             let sent = Instant::now();
             // A shipment from a segment can hold the link while it waits for the disk.
@@ -130,6 +135,7 @@ impl Confirmations {
                 Some(Err(LinkError::Closed { .. })) => return None,
                 None | Some(Err(_)) => self.echoes_heartbeat(voter, arrival).await?,
             };
+            is_shared = self.confirmed.receiver_count() > 1;
             is_spare = !is_following || self.cover(arrival);
             if is_following {
                 self.record(&*voter.upgrade()?, sent);

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use futures_util::task::AtomicWaker;
+use headwater_rdma::collect_requests;
 use headwater_timestamp::Layout;
 use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
@@ -24,9 +25,6 @@ use crate::read::pacing::{IN_FLIGHT_MAX, Pacing};
 const LINK_WORDS_MAX: usize = 4096;
 /// Words in one fetch at most. A read whose words do not fit requests them again if it turns out to need them.
 pub(crate) const FETCH_WORDS_MAX: usize = LINK_WORDS_MAX / IN_FLIGHT_MAX;
-
-/// How often at most the fetcher yields before a fetch, so that more reads can join it.
-const COLLECT_ROUNDS_MAX: usize = 8;
 
 /// Numbers the fetches of a link from 1. They complete in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -188,17 +186,9 @@ impl ReadQueue {
         .await;
     }
 
-    /// Lets reads that have already arrived on other connections join the next fetch, by yielding while more
-    /// arrive. A batching timer would delay reads on an idle node.
+    /// Lets reads that have already arrived on other connections join the next fetch.
     pub(super) async fn collect(&self) {
-        let mut before = 0;
-        for _ in 0..COLLECT_ROUNDS_MAX {
-            let collected = self.collected.load(Relaxed);
-            if std::mem::replace(&mut before, collected) == collected {
-                return;
-            }
-            tokio::task::yield_now().await;
-        }
+        collect_requests(|| self.collected.load(Relaxed)).await;
     }
 
     /// Moves the next fetch's words into `words`. Later reads join another fetch.
