@@ -82,13 +82,52 @@ pub enum Assumption {
 }
 
 impl Assumption {
-    /// Whether it is false, given that a replica looks for its RW at this node's address.
-    pub fn is_refuted_by(self, caller: &Hello) -> bool {
+    /// The cluster id in the status of a node that listens with this assumption. Other clusters send such a node no order.
+    pub fn cluster_id(self) -> Option<Uuid> {
         match self {
-            Assumption::NoCluster => caller.cluster_id.is_some() && !caller.is_embedded(),
-            // A non-voter has acknowledged no write, and must not block the restore of a one-node cluster.
-            Assumption::OnlyVoter(cluster_id) => caller.cluster_id == Some(cluster_id) && caller.keeps_log,
+            Assumption::NoCluster => None,
+            Assumption::OnlyVoter(cluster_id) => Some(cluster_id),
         }
+    }
+
+    /// The assumption of a node that is still listening. Only such a node reports no id of its own.
+    pub fn of(node: &NodeView) -> Option<Assumption> {
+        node.id.is_nil().then(|| node.cluster_id.map_or(Assumption::NoCluster, Assumption::OnlyVoter))
+    }
+
+    /// Whether it is false, given that `caller` looks for its RW at this node's address.
+    pub fn is_refuted_by(self, caller: Caller) -> bool {
+        match self {
+            Assumption::NoCluster => caller.cluster_id.is_some() && !caller.is_embedded,
+            // A non-voter has acknowledged no write, and must not block the restore of a one-node cluster.
+            Assumption::OnlyVoter(id) => caller.cluster_id == Some(id) && caller.knows_second_voter,
+        }
+    }
+}
+
+/// A replica that looks for its RW, as evidence against an [`Assumption`].
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    cluster_id: Option<Uuid>,
+    is_embedded: bool,
+    /// Whether it is a voter, or has heard of one besides its RW.
+    knows_second_voter: bool,
+}
+
+impl From<&Hello> for Caller {
+    fn from(hello: &Hello) -> Caller {
+        Caller {
+            cluster_id: hello.cluster_id,
+            is_embedded: hello.is_embedded(),
+            knows_second_voter: hello.keeps_log,
+        }
+    }
+}
+
+impl From<&NodeView> for Caller {
+    fn from(ro: &NodeView) -> Caller {
+        let knows_second_voter = ro.keeps_log || ro.members.nodes.len() > 1;
+        Caller { cluster_id: ro.cluster_id, is_embedded: false, knows_second_voter }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The role in which a node starts.
 
-use headwater_failover::startup::{Bootstrap, Objection, bootstrap, may_resume, objection};
+use headwater_failover::startup::{Assumption, Bootstrap, Objection, bootstrap, may_resume, objection};
 use headwater_failover::{NodeRole, NodeView};
 use proptest::prelude::*;
 
@@ -88,4 +88,22 @@ fn f3_a_copy_of_the_rw_yields_to_the_original_or_its_ros() {
     assert_eq!(objection_of(&copy_of(&nodes[0]), &nodes), Some(Objection::DuplicateId));
     assert!(Objection::DuplicateId.needs_new_id());
     assert!(objection_of(&copy_of(&nodes[0]), &nodes[1..]).is_some());
+}
+
+#[test]
+fn f17_only_a_second_voter_of_its_own_cluster_stops_a_lone_copy() {
+    let voter = cluster(3, 1).remove(1);
+    let non_voter = changed(&voter, |ro| ro.keeps_log = false);
+    let beside_lone_rw = changed(&non_voter, |ro| ro.members = members(1));
+    let foreign = changed(&voter, |ro| ro.cluster_id = Some(id(9)));
+    let callers = [&voter, &non_voter, &beside_lone_rw, &foreign, &empty(1)];
+    for (assumption, expected) in [
+        (Assumption::OnlyVoter(voter.cluster_id.unwrap()), [true, true, false, false, false]),
+        (Assumption::NoCluster, [true, true, true, true, false]),
+    ] {
+        let listener = changed(&NodeView::default(), |node| node.cluster_id = assumption.cluster_id());
+        assert_eq!(Assumption::of(&listener), Some(assumption));
+        assert_eq!(callers.map(|ro| assumption.is_refuted_by(ro.into())), expected);
+    }
+    assert_eq!(Assumption::of(&voter), None);
 }

@@ -45,6 +45,7 @@ pub(crate) fn is_called_by_cluster(
         name: host.common.name.clone(),
         address: host.address.clone(),
         cluster: host.common.cluster.clone(),
+        cluster_id: assumption.cluster_id(),
         version: env!("CARGO_PKG_VERSION").into(),
         ..NodeStatus::default()
     };
@@ -69,13 +70,14 @@ pub(crate) fn is_called_by_cluster(
 /// The caller's side: tells a node that listens at the address of `own`'s last RW about this cluster. The follower's own calls
 /// can be seconds apart, while it waits for a node that hangs.
 pub(crate) async fn call_previous_rw(peers: &Peers, own: &NodeView, own_address: &str) -> ! {
-    // With one member, the follower waits for no other, and the call would wrongly tell that member's copy of other voters.
-    let has_grown = own.cluster_id.is_some() && own.members.nodes.len() > 1;
-    let is_known = |rw: &&String| has_grown && !rw.is_empty() && !is_unknown_address(rw);
+    let is_known = |rw: &&String| own.cluster_id.is_some() && !rw.is_empty() && !is_unknown_address(rw);
     let Some(rw) = own.upstream.as_ref().filter(is_known) else { pending().await };
+    let is_mistaken = |node: NodeView| {
+        node.cluster == own.cluster
+            && Assumption::of(&node).is_some_and(|assumed| assumed.is_refuted_by(own.into()))
+    };
     loop {
-        let node = peers.view(rw, STATUS_TIMEOUT).await;
-        if node.is_ok_and(|node| node.cluster == own.cluster && !has_decided(&node)) {
+        if peers.view(rw, STATUS_TIMEOUT).await.is_ok_and(is_mistaken) {
             // Such a node refuses it, but has then heard of this cluster.
             let _ = peers.command(rw, &Order::Follow { rw: own_address.into() }, STATUS_TIMEOUT).await;
         }
@@ -83,9 +85,9 @@ pub(crate) async fn call_previous_rw(peers: &Peers, own: &NodeView, own_address:
     }
 }
 
-/// False for a node that is still listening. It reports no id, and may yet bootstrap.
+/// False for a node that is still listening. It may yet bootstrap.
 pub(crate) fn has_decided(node: &NodeView) -> bool {
-    !node.id.is_nil()
+    Assumption::of(node).is_none()
 }
 
 /// Responds like an empty RO, so that clients wait for an RW.
@@ -102,10 +104,9 @@ impl Service for Listening {
             Operation::Status => {
                 return Handled::Now(Reply::Status(self.status.to_json().unwrap_or_default().into()));
             }
-            // Only a cluster's nodes or a promotion send these, and only to a member's address.
+            // Their senders have compared the cluster id in the status with their own. An RW sends its member list unchecked.
             Operation::Command(json)
-                if let Ok(Order::Pledge(_) | Order::Follow { .. } | Order::Members(_)) =
-                    serde_json::from_slice(&json) =>
+                if let Ok(Order::Pledge(_) | Order::Follow { .. }) = serde_json::from_slice(&json) =>
             {
                 self.called.stop();
             }
@@ -121,7 +122,7 @@ impl Service for Listening {
             if stream.socket().set_read_timeout(Some(HELLO_TIMEOUT)).is_ok()
                 && let Ok(ToRw::Hello(hello)) = receive(&mut stream)
                 && hello.cluster == listening.status.cluster
-                && listening.assumption.is_refuted_by(&hello)
+                && listening.assumption.is_refuted_by((&hello).into())
             {
                 listening.called.stop();
             }

@@ -95,6 +95,29 @@ async fn f17_a_non_voter_does_not_block_the_restore_of_a_lone_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn f17_another_cluster_that_has_used_the_address_does_not_block_a_restore() {
+    for has_successor in [false, true] {
+        let mut cluster = stopped(2);
+        let copy = copy_prototype(&mut cluster).await;
+        fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+        cluster.nodes_mut().for_each(Node::spawn);
+        until_mode(cluster.nodes(), Flushed(1)).await;
+        cluster.rw.kill();
+        if has_successor {
+            until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::NONE).await;
+        } else {
+            cluster.ros[1].kill();
+        }
+
+        fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
+        fs::rename(copy, cluster.rw.data_dir()).unwrap();
+        cluster.rw.set("peers", "").start().await;
+        assert_eq!(cluster.rw.status().await.role, Role::Rw);
+        assert_eq!(cluster.rw.cli("append s restored").expect_json(0).await["seqno"], 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn f28_a_restore_of_two_voters_serves_alone() {
     let mut cluster = stopped(1);
     let archive = cluster.dir.path().join("archive");
