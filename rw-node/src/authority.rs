@@ -188,6 +188,15 @@ impl Authority {
         checked.ok().and(echo_us)
     }
 
+    /// E8. Whether a replica may stay attached whose epoch lease has run for `lease_age`, by the last report of its clock.
+    ///
+    /// A healthy replica reports the end of that lease within half a lease of the end of this RW's own. The shipper's next check
+    /// follows within a quarter, and by default no election starts for another quarter.
+    pub(crate) fn may_serve_fetches(&self, lease_age: Duration) -> bool {
+        let lease = self.quorum_lease.duration();
+        lease_age >= lease || self.check(Act::ServeFetches, lease / 2, None).is_ok()
+    }
+
     /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.
     pub(crate) fn may_start_epoch(&self) -> bool {
         self.leader_lease.as_ref().is_none_or(|lease| lease.has_key())

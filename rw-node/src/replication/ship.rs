@@ -21,7 +21,7 @@ use std::time::Duration;
 use headwater_node::Stop;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::progress;
-use headwater_rdma::{LinkError, Region};
+use headwater_rdma::{LinkError, Region, Transport};
 use headwater_wal::Wal;
 
 use crate::authority::Authority;
@@ -54,6 +54,17 @@ impl Shipper {
         !self.is_embedded || self.replicas.embedded.read_leases
     }
 
+    /// E8. Whether the replica could serve reads from this RW's timestamps under a successor, if its clock has stopped with an
+    /// epoch lease of this age.
+    fn risks_stale_reads(&self, lease_age: Duration) -> bool {
+        // On this host, its clock stops only together with the RW's.
+        let has_own_clock = self.replica.link.transport() != Transport::Shm;
+        // With k = 1, there is no successor without this voter's promise, which ends its link (F4).
+        let must_promise =
+            || self.committer.default_mode().replicas() == 1 && self.replicas.counts(&self.replica);
+        has_own_clock && !self.authority.may_serve_fetches(lease_age) && !must_promise()
+    }
+
     /// Whether the log has ended and the RO has applied all of it.
     fn has_everything(&self) -> bool {
         let applied = Lsn::new(self.replica.word(progress::APPLIED));
@@ -73,6 +84,8 @@ impl Shipper {
 enum ShipError {
     #[error(transparent)]
     Link(#[from] LinkError),
+    #[error("this RW may be superseded, and the replica has not reported the end of its epoch lease")]
+    LeaseOverdue,
     #[error("it needs deleted segments")]
     SegmentsDeleted,
     #[error("cannot read the log: {0}")]

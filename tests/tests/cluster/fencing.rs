@@ -2,6 +2,7 @@
 //! nothing that may be stale (E3), and the promotion quorum ensures that no acknowledged write is lost (E4).
 
 mod confirmation;
+mod overdue_leases;
 
 use std::time::{Duration, Instant};
 

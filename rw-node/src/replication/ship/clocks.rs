@@ -68,6 +68,12 @@ impl Clocks {
         self.replica_us != 0
     }
 
+    /// How long the replica's epoch lease had run at its last report, by its own clock. `None` before its first lease.
+    pub(super) fn lease_age(&self) -> Option<Duration> {
+        (self.sent_echo_us != 0)
+            .then(|| Duration::from_micros(self.replica_us.saturating_sub(self.sent_echo_us)))
+    }
+
     /// Reads the replica's clock and its echo, which confirms the RW.
     pub(super) fn receive(&mut self, shipper: &Shipper) {
         let replica = &shipper.replica;

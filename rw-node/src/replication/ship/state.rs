@@ -83,6 +83,10 @@ impl ShipState {
             link.ring(region::LOG)?;
         }
         self.read_progress(shipper);
+        // Checked before the backlog, because a paused replica has one.
+        if self.clocks.lease_age().is_some_and(|age| shipper.risks_stale_reads(age)) {
+            return Err(ShipError::LeaseOverdue);
+        }
         // Nothing is posted behind a backlog, which thus holds at most one shipment.
         if !link.flush()? {
             self.feed.validate(&shipper.wal, &shipper.replica, self.positions[0])?;
