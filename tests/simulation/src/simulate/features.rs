@@ -105,7 +105,10 @@ impl Feature {
             Damage => Rule { needs_replicas: true, ..often(35) },
             ElectionTimeout => Rule { needs_replicas: true, ..often(50) },
             AutoMode => Rule { needs: &[ElectionTimeout], needs_replicas: true, ..often(70) },
-            StoppedClock => Rule { needs: &[ElectionTimeout], needs_replicas: true, ..often(70) },
+            // A full quota would refuse the write that makes the paused RW stale.
+            StoppedClock => {
+                Rule { needs: &[ElectionTimeout], excludes: &[Quota], needs_replicas: true, ..often(70) }
+            }
         }
     }
 }

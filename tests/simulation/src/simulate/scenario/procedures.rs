@@ -187,6 +187,10 @@ impl Cluster {
             _ if earlier.contains(&kind) => true,
             ProblemKind::ArchiveFailing | ProblemKind::ArchiveGap => self.has_missing_archive(),
             ProblemKind::RetentionClock | ProblemKind::ClockJumped => kernel::has_wrong_clock(),
+            // With etcd, the original does not report that its voters alone can replace no RW.
+            ProblemKind::FailoverImpossible => {
+                self.has(Feature::Etcd) && self.etcd.is_none() && !self.can_commit_without_rw()
+            }
             _ => false,
         };
         let began = Instant::now();
@@ -209,14 +213,18 @@ impl Cluster {
             self.kill(rw);
         }
         // Without etcd, the voters elect only an RW that could commit.
-        let ros_can_commit = usize::from(self.features.commit.replicas()) < NODES - 1;
-        if self.etcd.is_some() || (self.has_elections() && ros_can_commit) {
+        if self.etcd.is_some() || (self.has_elections() && self.can_commit_without_rw()) {
             eventually("another RW is elected", async || self.rw().await).await;
         } else {
             let promoted = self.client().promote(&Promotion { in_order, ..Promotion::default() }).await;
             promoted.map_err(|error| format!("cannot replace the RW: {error}"))?;
         }
         heal_until_stable(self, Recovery::Unattended).await.map(drop)
+    }
+
+    /// Whether a successor of the RW would have enough ROs for the commit mode.
+    fn can_commit_without_rw(&self) -> bool {
+        usize::from(self.features.commit.replicas()) < NODES - 1
     }
 
     /// One more turn of faults. The history continues, so it must be linearizable across the procedures.
