@@ -190,11 +190,11 @@ impl Authority {
 
     /// E8. Whether a replica may stay attached whose epoch lease has run for `lease_age`, by the last report of its clock.
     ///
-    /// A healthy replica reports the end of that lease within half a lease of the end of this RW's own. The shipper's next check
-    /// follows within a quarter, and by default no election starts for another quarter.
+    /// A healthy replica reports every quarter lease, so it has that long after the end of this RW's own lease. The shipper's two
+    /// checks follow within half a lease, and by default the voters wait two leases for a silent RW.
     pub(crate) fn may_serve_fetches(&self, lease_age: Duration) -> bool {
         let lease = self.quorum_lease.duration();
-        lease_age >= lease || self.check(Act::ServeFetches, lease / 2, None).is_ok()
+        lease_age >= lease || self.check(Act::ServeFetches, lease / 4, None).is_ok()
     }
 
     /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.

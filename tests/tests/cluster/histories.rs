@@ -109,7 +109,7 @@ async fn an_ro_drops_unflushed_records_that_the_next_rw_lacks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ro_with_records_that_the_rw_lost_keeps_earlier_acknowledged_writes() {
     // The lease is long enough for the first RO's link to stay open while it is blocked.
-    let flags = [("commit", "received 2"), ("lease", "1s")];
+    let flags = [("commit", "received 2"), ("lease", "4s")];
     let (mut cluster, network) = Cluster::start_behind_proxy(&flags).await;
     cluster.rw.terminate();
     cluster.rw.exited().await;

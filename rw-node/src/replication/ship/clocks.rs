@@ -60,6 +60,8 @@ pub(super) struct Clocks {
     /// A heartbeat that a voter has yet to echo.
     unechoed: Option<Heartbeat>,
     renewal: Renewal,
+    /// Since when every check has found that the replica risks stale reads.
+    suspect_since: Option<Instant>,
 }
 
 impl Clocks {
@@ -68,10 +70,13 @@ impl Clocks {
         self.replica_us != 0
     }
 
-    /// How long the replica's epoch lease had run at its last report, by its own clock. `None` before its first lease.
-    pub(super) fn lease_age(&self) -> Option<Duration> {
-        (self.sent_echo_us != 0)
-            .then(|| Duration::from_micros(self.replica_us.saturating_sub(self.sent_echo_us)))
+    /// E8. Whether the link must close, because the replica may be sleeping through its epoch lease.
+    pub(super) fn is_lease_overdue(&mut self, shipper: &Shipper) -> bool {
+        let lease_age = Duration::from_micros(self.replica_us.saturating_sub(self.sent_echo_us));
+        let is_suspect = self.sent_echo_us != 0 && shipper.risks_stale_reads(lease_age);
+        self.suspect_since = is_suspect.then(|| self.suspect_since.unwrap_or_else(Instant::now));
+        // One check does not suffice: after a stall of this RW, the replica's reports still wait in a socket.
+        self.suspect_since.is_some_and(|since| since.elapsed() >= shipper.heartbeat / 2)
     }
 
     /// Reads the replica's clock and its echo, which confirms the RW.

@@ -84,7 +84,7 @@ impl ShipState {
         }
         self.read_progress(shipper);
         // Checked before the backlog, because a paused replica has one.
-        if self.clocks.lease_age().is_some_and(|age| shipper.risks_stale_reads(age)) {
+        if self.clocks.is_lease_overdue(shipper) {
             return Err(ShipError::LeaseOverdue);
         }
         // Nothing is posted behind a backlog, which thus holds at most one shipment.

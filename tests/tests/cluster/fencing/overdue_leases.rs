@@ -5,12 +5,31 @@ use super::*;
 const LEASE: Duration = Duration::from_secs(4);
 const REASON: &str = "has not reported the end of its epoch lease";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn e8_an_rw_without_a_quorum_drops_only_a_silent_replica_that_a_successor_can_do_without() {
+async fn start(commit: &str, voters: &[&str]) -> Cluster {
     let lease = format!("{}s", LEASE.as_secs());
-    let mut cluster = Cluster::start_of_equals(&[("commit", "flushed 1"), ("lease", &lease)], &["tcp"]).await;
+    let cluster = Cluster::start_of_equals(&[("commit", commit), ("lease", &lease)], voters).await;
     cluster.until_all_count().await;
     compare_and_set(&cluster.rw.connect().await, None, PATIENCE).await.unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn e8_an_rw_that_has_stalled_keeps_its_running_replicas() {
+    let cluster = start("flushed 2", &["tcp"; 4]).await;
+    for ro in &cluster.ros {
+        assert_head(ro, 0).await;
+    }
+    cluster.rw.pause();
+    tokio::time::sleep(LEASE * 3 / 2).await;
+    cluster.rw.resume();
+    compare_and_set(&cluster.rw.connect().await, Some(0), PATIENCE).await.unwrap();
+    tokio::time::sleep(LEASE / 2).await;
+    assert!(!cluster.rw.log().contains(REASON));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn e8_an_rw_without_a_quorum_drops_only_a_silent_replica_that_a_successor_can_do_without() {
+    let mut cluster = start("flushed 1", &["tcp"]).await;
     for transport in ["tcp", "tcp", "shm"] {
         cluster.add_ro_with(transport, &[("voter", "off")]).await;
         let replica = cluster.ros.last().unwrap().connect().await;
