@@ -1,7 +1,7 @@
 //! How an RW regains a member that has promised an epoch which never started (F27).
 //!
 //! Promises never expire, so only a later term lets that member attach again. The RW starts one by a switchover.
-//! If it cannot commit, and the ROs are too few to elect without it, it steps down instead.
+//! If it cannot commit, and the ROs do not elect without it, it steps down instead.
 
 use std::time::Duration;
 
@@ -51,13 +51,14 @@ impl AbandonedPromises {
         let promised = ros.clone().map(|ro| ro.promised).max().filter(|promised| *promised > rw.epoch);
         self.seen.take_if(|(epoch, _)| Some(*epoch) != promised);
         let (promised, since) = *self.seen.get_or_insert((promised?, now));
+        let wait = grace * (1 << self.attempts.min(DOUBLINGS_MAX));
         // No node becomes the RW during an etcd outage.
-        if now < since + grace * (1 << self.attempts.min(DOUBLINGS_MAX)) || rw.etcd_failing {
+        if now < since + wait || rw.etcd_failing {
             return None;
         }
         let remedy = if ros.clone().any(|ro| ro.is_leased() && !ro.has_bad_disk() && !ro.etcd_failing) {
             Remedy::Switchover(Request::new(Mode::Switchover, None, Epoch::NONE))
-        } else if is_needed_for_an_election(rw, ros) {
+        } else if is_needed_for_an_election(rw, ros, now >= since + wait * 2) {
             Remedy::StepDown(promised)
         } else {
             return None;
@@ -68,15 +69,21 @@ impl AbandonedPromises {
     }
 }
 
-/// Whether `rw` cannot commit, and completes a quorum that could elect and then commit. ROs that are a quorum by themselves
-/// replace it without its help (F14).
-fn is_needed_for_an_election<'a>(rw: &'a NodeView, ros: impl Iterator<Item = &'a NodeView> + Clone) -> bool {
+/// Whether `rw` cannot commit, and completes a quorum that could elect and then commit.
+///
+/// ROs that are a quorum by themselves go first (F14), until their election `is_overdue`. Their number does not prove that they
+/// can elect: the promise of one with a new id or a log in doubt counts for less (F3, F17).
+fn is_needed_for_an_election<'a>(
+    rw: &'a NodeView,
+    ros: impl Iterator<Item = &'a NodeView> + Clone,
+    is_overdue: bool,
+) -> bool {
     let all = ros.clone().chain([rw]);
     let quorum = Quorum::of(all.clone());
     let cannot_commit =
         quorum.replicas().is_some_and(|k| rw.followers.saturating_sub(rw.silent_followers) < k);
     cannot_commit
-        && !quorum.is_met_by(ros)
+        && (is_overdue || !quorum.is_met_by(ros))
         && quorum.is_met_by(all.clone())
         && all.count() >= quorum.commit_size()
 }

@@ -260,6 +260,20 @@ fn f27_an_rw_steps_down_only_if_it_cannot_commit_and_the_election_needs_it() {
     assert_eq!(remedy(4, 2, 0), None, "no election could succeed");
 }
 
+/// As when one of them has taken a new id, so that its promise does not count.
+#[test]
+fn f27_an_rw_that_cannot_commit_steps_down_for_enough_ros_that_fail_to_elect() {
+    let grace = stall_timeout(TIMEOUT);
+    let mut nodes = permitted(4, 1);
+    nodes[0].followers = 0;
+    for ro in &mut nodes[1..] {
+        *ro = changed(&detached(ro), |ro| ro.promised = NEXT_TERM);
+    }
+    let mut promises = AbandonedPromises::default();
+    let steps_down = |now| promises.plan(&nodes, grace, now) == Some(Remedy::StepDown(NEXT_TERM));
+    assert_eq!(first_ms(steps_down), Some(10_000));
+}
+
 #[test]
 fn f7_the_last_rw_undoes_a_switchover_that_has_made_no_progress() {
     let former = changed(&detached(&cluster(3, 1)[0]), |own| own.promised = NEXT_TERM);
