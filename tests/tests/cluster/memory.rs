@@ -45,6 +45,13 @@ async fn memory(node: &Node) -> MemoryStatus {
     node.status().await.memory.expect("the node has a quota")
 }
 
+/// The node's resident memory without its program's pages, which the kernel may drop at any time.
+fn allocated_bytes(node: &Node) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let kib = |field| status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"));
+    ["RssAnon:", "RssShmem:"].into_iter().map(|field| kib(field).unwrap().parse::<u64>().unwrap() << 10).sum()
+}
+
 /// Appends entries of `bytes` to a new shard, until there are `count` or the quota is exhausted. Returns their number.
 async fn fill(node: &Node, shard: &str, bytes: usize, count: u64) -> u64 {
     let connection = node.direct().await;
@@ -81,5 +88,5 @@ fn appends(count: u64, data: &'static [u8], shard: impl Fn(u64) -> ShardName) ->
 /// Waits until the node has returned three quarters of what it grew by.
 async fn shrinks(node: &Node, empty: u64, full: u64) {
     let what = format!("{} shrinks from {} towards {} MiB", node.name(), full / MIB, empty / MIB);
-    eventually(&what, async || (node.memory_bytes() < empty + (full - empty) / 4).then_some(())).await;
+    eventually(&what, async || (allocated_bytes(node) < empty + (full - empty) / 4).then_some(())).await;
 }

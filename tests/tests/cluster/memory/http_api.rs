@@ -75,14 +75,14 @@ async fn writes_that_the_rw_does_not_read_do_not_accumulate_on_an_ro() {
     let mut http = ro.http().await;
     http.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
     rw.pause();
-    let before = ro.memory_bytes();
+    let before = allocated_bytes(&ro);
     for _ in 0..40 {
         // This client leaves once its write is on the way.
         let mut leaving = ro.http().await;
         leaving.send("POST /shards/a", vec![1; 2 * ENTRY_BYTES]).await;
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    assert!(ro.memory_bytes() < before + 40 * MIB);
+    assert!(allocated_bytes(&ro) < before + 40 * MIB);
     rw.resume();
     http.call("POST /shards/a?timeout_ms=60000", "x").await.ok();
 }

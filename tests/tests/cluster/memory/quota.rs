@@ -53,7 +53,7 @@ async fn tiny_entries_and_shards_count_with_their_overhead() {
         let mut rw = rw(dir.path());
         rw.limit_memory("rw-node", 'd', with_stacks(80));
         rw.start().await;
-        let empty = rw.memory_bytes();
+        let empty = allocated_bytes(&rw);
         let mut batch = 0;
         let error = loop {
             match commit(&rw, appends(5000, b"x", |n| shard(batch * 5000 + n))).await {
@@ -61,7 +61,7 @@ async fn tiny_entries_and_shards_count_with_their_overhead() {
                 Err(error) => break error,
             }
         };
-        let (memory, grown) = (memory(&rw).await, rw.memory_bytes() - empty);
+        let (memory, grown) = (memory(&rw).await, allocated_bytes(&rw) - empty);
         assert!(
             matches!(error, Error::MemoryQuota(_)) && memory.quota_source.contains("RLIMIT_DATA"),
             "{error} {memory:?}"

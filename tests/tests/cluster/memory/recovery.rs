@@ -60,10 +60,10 @@ async fn a_large_recovery_keeps_no_unused_memory() {
     let dir = tempfile::tempdir().unwrap();
     let mut rw = rw(dir.path());
     rw.start().await;
-    let empty = rw.memory_bytes();
+    let empty = allocated_bytes(&rw);
     assert_eq!(fill(&rw, "a", 64 << 10, COUNT).await, COUNT);
     rw.restart().await;
-    let (data, full) = (rw.status().await.data_bytes, rw.memory_bytes());
+    let (data, full) = (rw.status().await.data_bytes, allocated_bytes(&rw));
     assert_eq!(data, 110 * MIB);
     assert!(full - empty < data + data / 5, "{} MiB more than when empty", (full - empty) / MIB);
     truncate(&rw, "a", COUNT).await;

@@ -119,12 +119,12 @@ async fn freed_memory_returns_to_the_system() {
     ro.start().await;
     ro.attached().await;
     for (shard, data, count) in [("large", &[7; 100_000][..], 10), ("small", &[7; 500][..], 1500)] {
-        let empty = [&rw, &ro].map(Node::memory_bytes);
+        let empty = [&rw, &ro].map(allocated_bytes);
         for _ in 0..50 {
             commit(&rw, appends(count, data, |_| name(shard))).await.unwrap();
         }
         caught_up(&ro, &rw).await;
-        let full = [&rw, &ro].map(Node::memory_bytes);
+        let full = [&rw, &ro].map(allocated_bytes);
         truncate(&rw, shard, 50 * count).await;
         shrinks(&rw, empty[0], full[0]).await;
         shrinks(&ro, empty[1], full[1]).await;
