@@ -59,10 +59,9 @@ impl Shipper {
     fn risks_stale_reads(&self, lease_age: Duration) -> bool {
         // On this host, its clock stops only together with the RW's.
         let has_own_clock = self.replica.link.transport() != Transport::Shm;
-        // With k = 1, there is no successor without this voter's promise, which ends its link (F4).
-        let must_promise =
-            || self.committer.default_mode().replicas() == 1 && self.replicas.counts(&self.replica);
-        has_own_clock && !self.authority.may_serve_fetches(lease_age) && !must_promise()
+        // A voter with a slow disk is silent too, and commits may need it. With k = 1, its promise precedes every successor (F4).
+        let is_voter = || self.replicas.counts(&self.replica);
+        has_own_clock && !self.authority.may_serve_fetches(lease_age) && !is_voter()
     }
 
     /// Whether the log has ended and the RO has applied all of it.

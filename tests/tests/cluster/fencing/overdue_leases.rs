@@ -15,7 +15,10 @@ async fn start(commit: &str, voters: &[&str]) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn e8_an_rw_that_has_stalled_keeps_its_running_replicas() {
-    let cluster = start("flushed 2", &["tcp"; 4]).await;
+    let mut cluster = start("flushed 1", &["tcp"]).await;
+    for _ in 0..3 {
+        cluster.add_ro_with("tcp", &[("voter", "off")]).await;
+    }
     for ro in &cluster.ros {
         assert_head(ro, 0).await;
     }
@@ -28,7 +31,7 @@ async fn e8_an_rw_that_has_stalled_keeps_its_running_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn e8_an_rw_without_a_quorum_drops_only_a_silent_replica_that_a_successor_can_do_without() {
+async fn e8_an_rw_without_a_quorum_drops_only_a_silent_non_voter() {
     let mut cluster = start("flushed 1", &["tcp"]).await;
     for transport in ["tcp", "tcp", "shm"] {
         cluster.add_ro_with(transport, &[("voter", "off")]).await;
