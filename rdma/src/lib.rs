@@ -111,6 +111,7 @@ mod closing;
 mod announce;
 mod poller;
 mod proof;
+mod read_deadline;
 mod read_many;
 mod collect;
 mod read_polling;
@@ -127,7 +128,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
@@ -300,6 +301,18 @@ pub trait Link: Send + Sync {
     fn take_receiver(&self) -> Option<Pin<Box<dyn Future<Output = LinkError> + Send + '_>>> {
         None
     }
+
+    /// Serves the peer's reads only until `deadline`. Later calls can only extend it, and without any call there is no limit.
+    /// Writes are unaffected.
+    ///
+    /// | Link | A read after the deadline |
+    /// | --- | --- |
+    /// | [Multiplexed](multiplexed_link) tcp | waits until the deadline is extended |
+    /// | verbs, on the accepting side | fails, and its queue pair with it. If the NIC cannot refuse reads, the link closes at the deadline |
+    /// | shm | is served, because a mapping cannot be revoked |
+    ///
+    /// Do not call it on other links.
+    fn allow_reads_until(&self, _deadline: Instant) {}
 
     /// Whether the link is closed.
     fn closed(&self) -> bool;

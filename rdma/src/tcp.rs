@@ -24,16 +24,17 @@ use std::io::{self, Read as _, Write as _};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_security::Wire;
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::closing::{Closing, Threads};
 use crate::error::{CloseReason, LinkError};
 use crate::export::{Export, Extent, RegionId};
+use crate::read_deadline::ReadDeadline;
 use crate::{Link, LinkStats, Post, Read, ReadMany, Transfer, TransferId, Transport, announce};
 use backlog::Backlog;
 use frame::Frame;
@@ -106,6 +107,8 @@ fn open(out: Wire, agent: Wire, exports: Vec<Export>, silence_max: Duration) -> 
         backlog: None,
         reads: Mutex::default(),
         has_receiver: AtomicBool::new(false),
+        read_deadline: Mutex::default(),
+        read_deadline_extended: Notify::new(),
         sends: AtomicU64::new(0),
         staged_bytes: AtomicU64::new(0),
     })
@@ -177,6 +180,8 @@ struct Shared {
     reads: Mutex<PendingReads>,
     /// Whether a thread or a task receives the results of reads.
     has_receiver: AtomicBool,
+    read_deadline: Mutex<ReadDeadline>,
+    read_deadline_extended: Notify,
     /// For [`LinkStats`].
     sends: AtomicU64,
     staged_bytes: AtomicU64,
@@ -294,6 +299,12 @@ impl Link for TcpLink {
             return None;
         }
         Some(Box::pin(async { self.shared.close(responses::run_as_task(&self.shared).await) }))
+    }
+
+    fn allow_reads_until(&self, deadline: Instant) {
+        assert!(self.shared.backlog.is_some(), "only a multiplexed link can hold responses back");
+        self.shared.read_deadline.lock().extend(deadline);
+        self.shared.read_deadline_extended.notify_one();
     }
 
     fn closed(&self) -> bool {

@@ -30,7 +30,7 @@
 //! link destroys the queue pair.
 //!
 //! A new key for the same memory would be no fence, because a key has only 32 bits. Some NICs cannot change
-//! the access flags of a live queue pair.
+//! the access flags of a live queue pair. With those, a link closes at its [read deadline](Link::allow_reads_until).
 //!
 //! A failed host or network is detected when a posted request is not acknowledged within the link timeout
 //! ([`Timeouts`]), so each side must write regularly. A stopped peer is not detected, because its memory stays
@@ -55,6 +55,7 @@ mod post;
 mod queue;
 mod queue_pair;
 mod read;
+mod read_access;
 mod timeouts;
 mod watch;
 
@@ -86,6 +87,7 @@ pub use inventory::{Address, Inventory, mtu_of};
 use queue::{Queue, Receives};
 use queue_pair::{CompletionChannel, Registration};
 pub(crate) use read::ReadInFlight;
+use read_access::ReadAccess;
 pub use timeouts::Timeouts;
 
 /// How long a writer busy-polls a full send queue before it sleeps.
@@ -201,6 +203,7 @@ fn open(
         queue: Mutex::new(queue),
         capacity: Condvar::new(),
         direct,
+        read_access: Mutex::new(ReadAccess::new(is_accepting.then_some(lease / 8))),
         receives,
         is_polled: AtomicBool::new(false),
         busy_poll_us: AtomicU64::new(0),
@@ -240,6 +243,7 @@ struct Shared {
     /// Notified when [`Queue::has_capacity`] may have become true, or the link has closed.
     capacity: Condvar,
     direct: DirectReads,
+    read_access: Mutex<ReadAccess>,
     receives: Arc<Receives>,
     /// Whether a thread polls for doorbells, so that they need not wake the link's.
     is_polled: AtomicBool,
@@ -453,6 +457,10 @@ impl Link for VerbsLink {
     fn stop_polling(&self) {
         self.shared.is_polled.store(false, Ordering::Relaxed);
         self.shared.take_doorbells();
+    }
+
+    fn allow_reads_until(&self, deadline: Instant) {
+        self.shared.allow_reads_until(deadline);
     }
 
     fn closed(&self) -> bool {

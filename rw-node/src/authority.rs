@@ -30,6 +30,15 @@ use crate::write::commit::Committer;
 use crate::write::condition::ros;
 use crate::write::writer::{Basis, Writer};
 
+/// An epoch lease that the RW may grant to a replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grant {
+    /// The value of the replica's clock from which it runs.
+    pub(crate) echo_us: u64,
+    /// For how long the RW still serves the replica's fetches, from the clock reading that it was decided with (E8).
+    pub(crate) fetches_for: Duration,
+}
+
 /// The conditions under which one epoch's RW answers.
 pub(crate) struct Authority {
     committer: Arc<Committer>,
@@ -160,7 +169,7 @@ impl Authority {
         }
     }
 
-    /// The value of a replica's clock from which its epoch lease may run, if this RW may renew that. The replica's `clock_us` and then
+    /// The renewal of a replica's epoch lease, if this RW may grant one. The replica's `clock_us` and then
     /// `now_us` were read before this call, and the renewal is sent with the commit LSN `committed`.
     pub(crate) fn may_renew(
         &self,
@@ -168,14 +177,15 @@ impl Authority {
         clock_us: u64,
         now_us: u64,
         committed: Lsn,
-    ) -> Option<u64> {
+    ) -> Option<Grant> {
         // With `local`, even this instant counts as confirmed.
         let has_quorum = self.committer.default_mode().replicas() > 0;
         let confirmed_us = if has_quorum { self.quorum_lease.as_of_us().min(now_us) } else { now_us + 1 };
         renewal.observe(clock_us, now_us, confirmed_us);
         let leader_us = self.leader_lease.as_ref().map_or(now_us, |lease| lease.as_of_us(now_us));
         // The replica's lease must not outlast either of the RW's, so it starts with the earlier one.
-        let echo_us = renewal.echo_us(now_us, confirmed_us, confirmed_us.min(leader_us));
+        let start_us = confirmed_us.min(leader_us);
+        let echo_us = renewal.echo_us(now_us, confirmed_us, start_us);
         let checked = Act::Renew.check(|condition| match condition {
             Condition::Running => !self.stop.is_stopped(),
             Condition::AcceptsWrites => self.writer.accepts_writes(),
@@ -185,16 +195,11 @@ impl Authority {
             Condition::Confirmed => echo_us.is_some(),
             Condition::LeaderLease => leader_us > 0,
         });
-        checked.ok().and(echo_us)
-    }
-
-    /// E8. Whether a replica may stay attached whose epoch lease has run for `lease_age`, by the last report of its clock.
-    ///
-    /// A healthy replica reports every quarter lease, so it has that long after the end of this RW's own lease. The shipper's two
-    /// checks follow within half a lease, and by default the voters wait two leases for a silent RW.
-    pub(crate) fn may_serve_fetches(&self, lease_age: Duration) -> bool {
-        let lease = self.quorum_lease.duration();
-        lease_age >= lease || self.check(Act::ServeFetches, lease / 4, None).is_ok()
+        let echo_us = checked.ok().and(echo_us)?;
+        // An eighth more than the lease lets the replica's last fetch arrive. A successor waits a quarter more (E3).
+        let elapsed = Duration::from_micros(now_us.saturating_sub(start_us));
+        let fetches_for = (self.quorum_lease.duration() * 9 / 8).saturating_sub(elapsed);
+        Some(Grant { echo_us, fetches_for })
     }
 
     /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.

@@ -56,8 +56,6 @@ pub enum Act {
     Reject,
     /// Renew a replica's epoch lease, under which it serves strong reads.
     Renew,
-    /// Let a replica fetch timestamps, although it has yet to report that its epoch lease has ended.
-    ServeFetches,
 }
 
 impl Act {
@@ -75,7 +73,6 @@ impl Act {
             // No write commits before the recovered log, and the writes in flight complete while the epoch ends.
             Act::Acknowledge(FencedBy::Commit) | Act::Reject => &[LeaderLease],
             Act::Acknowledge(FencedBy::Lease) => &[QuorumLease, LeaderLease],
-            Act::ServeFetches => &[QuorumLease],
             Act::ReportState => &[QuorumLease, LeaderLease, Confirmed],
         }
     }

@@ -196,7 +196,8 @@ impl Upstream {
     /// A valid timestamp from a READ of this thread's own, unless the link is too slow to poll for it.
     pub(crate) fn read_directly(&self, word: usize) -> Option<Lsn> {
         let mut polling = self.direct.as_ref()?.get_or_default().borrow_mut();
-        if !polling.sent() {
+        // The RW refuses a READ after the epoch lease, which would cost this queue pair (E8).
+        if self.lease_left_us() == 0 || !polling.sent() {
             return None;
         }
         let Some(value) = self.link.read_directly(region::TIMESTAMPS, word) else {

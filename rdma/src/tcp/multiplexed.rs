@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::agent::{Frames, received_bytes};
 use super::backlog::Backlog;
-use super::{Shared, TcpLink, open};
-use crate::error::{CloseReason, Violation};
+use super::{READS_MAX, Shared, TcpLink, open};
+use crate::error::{CloseReason, LinkError, Violation};
 use crate::memory::watch;
 use crate::{Export, Link};
 
@@ -84,14 +84,21 @@ type Ended = Result<!, CloseReason>;
 async fn execute_frames(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> Ended {
     let mut frames = Frames::new();
     let mut responses = Backlog::default();
+    // The responses that wait for an extension of the read deadline. Frames still run meanwhile, because it may depend on them.
+    let mut held: Vec<u64> = Vec::new();
+    let allows_reads = || !shared.read_deadline.lock().has_passed(std::time::Instant::now());
     let mut heard_at = Instant::now();
     // The timer is moved only when it fires, and not for each frame.
     let mut timer = pin!(sleep_until(heard_at + shared.silence_max));
     loop {
+        if !held.is_empty() && allows_reads() {
+            respond(shared, socket, &mut responses, &std::mem::take(&mut held)).await?;
+        }
         let ready = tokio::select! {
             biased;
             ready = socket.readable() => Some(ready.map_err(|_| CloseReason::Here)?),
             () = &mut timer => None,
+            () = shared.read_deadline_extended.notified(), if !held.is_empty() => continue,
         };
         // The socket is read even after the timer, because this process may have been the one that was stopped.
         let unfilled = frames.unfilled();
@@ -117,7 +124,14 @@ async fn execute_frames(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> En
         }
         let words = frames.execute(shared, bytes)?;
         if !words.is_empty() {
-            respond(shared, socket, &mut responses, words).await?;
+            // Checked after the words were sampled, because this thread can stall in between.
+            if held.is_empty() && allows_reads() {
+                respond(shared, socket, &mut responses, words).await?;
+            } else if held.len() + words.len() <= READS_MAX {
+                held.extend_from_slice(words);
+            } else {
+                return Err(Violation::Access(Box::new(LinkError::TooManyReads(READS_MAX))).into());
+            }
         }
         heard_at = Instant::now();
         if bytes > TURN_BYTES {

@@ -100,6 +100,16 @@ impl DirectReads {
         self.readers.len()
     }
 
+    /// Accepts or refuses the peer's direct reads.
+    pub(super) fn allow_reads(&self, is_allowed: bool) {
+        for pair in &self.responders {
+            // A refused READ has left its queue pair in the error state, which takes no flags. The others suffice.
+            if pair.allow_reads(is_allowed).is_err() {
+                pair.revoke();
+            }
+        }
+    }
+
     /// Ends the peer's direct reads.
     pub(super) fn revoke(&self) {
         self.responders.iter().for_each(QueuePair::revoke);

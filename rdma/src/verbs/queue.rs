@@ -260,6 +260,11 @@ impl Queue {
         self.progress()
     }
 
+    /// Accepts or refuses the peer's READs. Its WRITEs are unaffected.
+    pub(super) fn allow_reads(&self, is_allowed: bool) -> std::io::Result<()> {
+        self.pair.as_ref().map_or(Ok(()), |pair| pair.allow_reads(is_allowed))
+    }
+
     /// Revokes the peer's access, and calls `revoked` once no remote write can land. Returns the unfinished reads.
     pub(super) fn close(&mut self, revoked: impl FnOnce()) -> Vec<ReadSender> {
         if let Some(pair) = self.pair.take() {

@@ -498,6 +498,19 @@ impl QueuePair {
         Ok(())
     }
 
+    /// Accepts or refuses the peer's READs on a connected queue pair. A refused one moves it to the error state.
+    pub(super) fn allow_reads(&self, is_allowed: bool) -> io::Result<()> {
+        let reads = if is_allowed { ibv_access_flags::IBV_ACCESS_REMOTE_READ.0 } else { 0 };
+        // The peer cannot write through a sibling.
+        let writes = if self.id.is_some() { ibv_access_flags::IBV_ACCESS_REMOTE_WRITE.0 } else { 0 };
+        // SAFETY: the struct has only integer fields, for which zero is valid.
+        let mut attributes = unsafe { MaybeUninit::<ibv_qp_attr>::zeroed().assume_init() };
+        attributes.qp_access_flags = reads | writes;
+        let what = ibv_qp_attr_mask::IBV_QP_ACCESS_FLAGS.0 as i32;
+        // SAFETY: `self` owns the queue pair, and the attributes are initialized.
+        errno(unsafe { ibv_modify_qp(self.qp.as_ptr(), &mut attributes, what) })
+    }
+
     /// Moves the queue pair to the error state: it accepts no more packets, and its posted requests fail.
     pub(super) fn revoke(&self) {
         let mut attributes = MaybeUninit::<ibv_qp_attr>::zeroed();

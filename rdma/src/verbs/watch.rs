@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use super::Shared;
 use super::cm::Event;
@@ -14,11 +15,13 @@ impl Shared {
     pub(super) fn watch(&self) -> CloseReason {
         loop {
             self.take_doorbells();
-            if self.with_queue(Queue::arm_sends).is_err() {
+            let Ok(next_check) =
+                self.with_queue(Queue::arm_sends).and_then(|()| self.enforce_read_deadline())
+            else {
                 // The link is already closed, so this reason is ignored.
                 return CloseReason::Here;
-            }
-            if let Err(why) = self.wait_for_event() {
+            };
+            if let Err(why) = self.wait_for_event(next_check) {
                 return why;
             }
         }
@@ -38,9 +41,12 @@ impl Shared {
         }
     }
 
-    fn wait_for_event(&self) -> Result<(), CloseReason> {
+    fn wait_for_event(&self, until: Option<Instant>) -> Result<(), CloseReason> {
         let mut fds = [readable(&*self.channel), readable(&*self.id), readable(self.stream.socket())];
-        wait(&mut fds, None).map_err(CloseReason::io)?;
+        match wait(&mut fds, until) {
+            Err(error) if error.kind() == ErrorKind::TimedOut => return Ok(()),
+            result => result.map_err(CloseReason::io)?,
+        }
         let [has_completion, has_event, has_data] = fds.map(|fd| !fd.revents().is_empty());
         // A removed device can fail the channel, and the id's event says why.
         if has_event {

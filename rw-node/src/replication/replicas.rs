@@ -192,11 +192,6 @@ impl Replicas {
         self.attached.lock().iter().find(|other| other.is_rival(node, name, address)).cloned()
     }
 
-    /// Whether `replica` counts toward the commit quorum.
-    pub(crate) fn counts(&self, replica: &Replica) -> bool {
-        replica.counts(&self.counted.lock())
-    }
-
     pub(crate) fn set_counted(&self, nodes: HashSet<Uuid>) {
         let attached = self.attached.lock();
         *self.counted.lock() = nodes;

@@ -21,7 +21,7 @@ use std::time::Duration;
 use headwater_node::Stop;
 use headwater_protocol::Lsn;
 use headwater_protocol::regions::progress;
-use headwater_rdma::{LinkError, Region, Transport};
+use headwater_rdma::{LinkError, Region};
 use headwater_wal::Wal;
 
 use crate::authority::Authority;
@@ -54,16 +54,6 @@ impl Shipper {
         !self.is_embedded || self.replicas.embedded.read_leases
     }
 
-    /// E8. Whether the replica could serve reads from this RW's timestamps under a successor, if its clock has stopped with an
-    /// epoch lease of this age.
-    fn risks_stale_reads(&self, lease_age: Duration) -> bool {
-        // On this host, its clock stops only together with the RW's.
-        let has_own_clock = self.replica.link.transport() != Transport::Shm;
-        // A voter with a slow disk is silent too, and commits may need it. With k = 1, its promise precedes every successor (F4).
-        let is_voter = || self.replicas.counts(&self.replica);
-        has_own_clock && !self.authority.may_serve_fetches(lease_age) && !is_voter()
-    }
-
     /// Whether the log has ended and the RO has applied all of it.
     fn has_everything(&self) -> bool {
         let applied = Lsn::new(self.replica.word(progress::APPLIED));
@@ -83,8 +73,6 @@ impl Shipper {
 enum ShipError {
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("this RW may be superseded, and the replica has not reported the end of its epoch lease")]
-    LeaseOverdue,
     #[error("it needs deleted segments")]
     SegmentsDeleted,
     #[error("cannot read the log: {0}")]

@@ -10,14 +10,13 @@ use headwater_failover::authority::{Act, Condition};
 fn allowed_without(unmet: Condition) -> Vec<Act> {
     let mut acts = vec![Act::ReadCommitted, Act::ReadLatest, Act::Renew, Act::ReportState, Act::Reject];
     acts.extend([Act::Append(Commit), Act::Append(Lease), Act::Acknowledge(Commit), Act::Acknowledge(Lease)]);
-    acts.push(Act::ServeFetches);
     acts.retain(|act| act.check(|condition| condition != unmet).is_ok());
     acts
 }
 
 #[test]
 fn e3_an_rw_that_may_be_superseded_vouches_only_for_what_has_committed() {
-    assert_eq!(allowed_without(LeaderLease), [Act::ReadCommitted, Act::ServeFetches]);
+    assert_eq!(allowed_without(LeaderLease), [Act::ReadCommitted]);
     assert_eq!(
         allowed_without(QuorumLease),
         [Act::ReadCommitted, Act::Reject, Act::Append(Commit), Act::Acknowledge(Commit)]

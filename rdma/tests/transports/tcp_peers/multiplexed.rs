@@ -154,3 +154,38 @@ fn a_link_reads_once_its_receiver_is_taken() {
         assert_serves_reads(&peer);
     }
 }
+
+#[test]
+fn e8_responses_wait_for_an_extension_of_the_read_deadline_and_writes_do_not() {
+    let runtime = runtime();
+    let peer = fake_peer(&runtime, DEADLINE);
+    peer.link.allow_reads_until(Instant::now());
+    peer.table.words()[8].store(5, Ordering::SeqCst);
+    peer.table.words()[9].store(6, Ordering::SeqCst);
+    for word in [8, 9] {
+        send(&peer.to_agent, &[frame(READ, TABLE, word, &[]), frame(WRITE, LOG, 8, &[word])].concat());
+        wait_for("the write lands", || peer.log.words()[8].load(Ordering::SeqCst) == word);
+    }
+    // The first read's batch has ended, so its response would be here.
+    peer.to_agent.set_nonblocking(true).unwrap();
+    assert_eq!(peer.to_agent.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    peer.to_agent.set_nonblocking(false).unwrap();
+
+    peer.link.allow_reads_until(Instant::now() + 2 * DEADLINE);
+    assert_eq!(receive(&peer.to_agent, 2), [5, 6]);
+    peer.link.allow_reads_until(Instant::now());
+    assert_serves_reads(&peer);
+}
+
+#[test]
+fn a_peer_with_too_many_reads_after_the_deadline_loses_its_link() {
+    let runtime = runtime();
+    let peer = fake_peer(&runtime, DEADLINE);
+    peer.link.allow_reads_until(Instant::now());
+    send(&peer.to_agent, &[frame(READ, TABLE, 9, &[]).repeat(4096), frame(WRITE, LOG, 8, &[1])].concat());
+    wait_for("the write lands", || peer.log.words()[8].load(Ordering::SeqCst) == 1);
+    assert!(!peer.link.closed());
+    send(&peer.to_agent, &frame(READ, TABLE, 9, &[]));
+    wait_for("the link closes", || peer.link.closed());
+    assert!(close_reason(&*peer.link).to_string().contains("4096"));
+}

@@ -72,3 +72,29 @@ fn a_peer_that_offers_none_still_serves_shared_reads() {
     assert_eq!((link.direct_readers(), link.read_directly(TABLE, DATA)), (0, None));
     assert_eq!(value(link.read(TABLE, DATA)).unwrap(), 0);
 }
+
+#[test]
+#[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+fn e8_reads_end_at_the_deadline_unless_it_is_extended() {
+    let table = export(TABLE, 64, Access::Read);
+    let log = export(LOG, 64, Access::Write);
+    let (link, owner) = connect(vec![table.clone(), log.clone()]);
+    owner.allow_reads_until(Instant::now());
+    link.write(LOG, DATA, &[7]).unwrap();
+    wait_for("the write lands", || word(&log.region, DATA) == 7);
+
+    let deadline = Instant::now() + Duration::from_secs(3);
+    owner.allow_reads_until(deadline);
+    value(link.read(TABLE, DATA)).unwrap();
+    assert_fresh(&*link, &table.region, DATA);
+    // This wakes the owner's thread, whose own checks are rare with so long a lease.
+    link.ring(LOG).unwrap();
+
+    thread::sleep((deadline + Duration::from_secs(1)).saturating_duration_since(Instant::now()));
+    for _ in 0..100 {
+        assert_eq!(link.read_directly(TABLE, DATA), None);
+    }
+    assert!(!link.closed());
+    value(link.read(TABLE, DATA)).unwrap_err();
+    assert!(link.closed());
+}

@@ -1,4 +1,4 @@
-//! The clocks on one link: the RW's heartbeats, and the echoes of the replica's clock that renew its epoch lease (E3, E7).
+//! The clocks on one link: the RW's heartbeats, and the echoes of the replica's clock that renew its epoch lease (E3, E7, E8).
 
 use std::time::{Duration, Instant};
 
@@ -60,23 +60,12 @@ pub(super) struct Clocks {
     /// A heartbeat that a voter has yet to echo.
     unechoed: Option<Heartbeat>,
     renewal: Renewal,
-    /// Since when every check has found that the replica risks stale reads.
-    suspect_since: Option<Instant>,
 }
 
 impl Clocks {
     /// Whether the replica has reported its clock on this link.
     pub(super) fn has_report(&self) -> bool {
         self.replica_us != 0
-    }
-
-    /// E8. Whether the link must close, because the replica may be sleeping through its epoch lease.
-    pub(super) fn is_lease_overdue(&mut self, shipper: &Shipper) -> bool {
-        let lease_age = Duration::from_micros(self.replica_us.saturating_sub(self.sent_echo_us));
-        let is_suspect = self.sent_echo_us != 0 && shipper.risks_stale_reads(lease_age);
-        self.suspect_since = is_suspect.then(|| self.suspect_since.unwrap_or_else(Instant::now));
-        // One check does not suffice: after a stall of this RW, the replica's reports still wait in a socket.
-        self.suspect_since.is_some_and(|since| since.elapsed() >= shipper.heartbeat / 2)
     }
 
     /// Reads the replica's clock and its echo, which confirms the RW.
@@ -108,21 +97,27 @@ impl Clocks {
     }
 
     /// The clock words of a shipment with the commit LSN `committed`, if it needs any. With `is_urgent`, it does.
+    /// The shipment `began` before the `reading`.
     pub(super) fn words(
         &mut self,
         shipper: &Shipper,
+        began: Instant,
         reading: Reading,
         committed: Lsn,
         is_urgent: bool,
     ) -> Option<ClockWords> {
         let was_waiting = self.renewal.unconfirmed_since_us().is_some();
-        let echo_us =
+        let grant =
             shipper.authority.may_renew(&mut self.renewal, self.replica_us, reading.now_us, committed);
+        // E8. The replica's clock can stop, so the link also ends the lease by the RW's. This precedes the renewal's post.
+        if let Some(grant) = grant {
+            shipper.replica.link.allow_reads_until(began + grant.fetches_for);
+        }
         // The first lease needs a confirmation that follows the first report, so that should not wait for a heartbeat.
         if !was_waiting && self.renewal.unconfirmed_since_us().is_some() {
             shipper.replicas.schedule.request_heartbeats(reading.now_us);
         }
-        self.choose(reading, echo_us.unwrap_or(0), is_urgent)
+        self.choose(reading, grant.map_or(0, |grant| grant.echo_us), is_urgent)
     }
 
     fn choose(&self, reading: Reading, echo_us: u64, is_urgent: bool) -> Option<ClockWords> {

@@ -83,10 +83,6 @@ impl ShipState {
             link.ring(region::LOG)?;
         }
         self.read_progress(shipper);
-        // Checked before the backlog, because a paused replica has one.
-        if self.clocks.is_lease_overdue(shipper) {
-            return Err(ShipError::LeaseOverdue);
-        }
         // Nothing is posted behind a backlog, which thus holds at most one shipment.
         if !link.flush()? {
             self.feed.validate(&shipper.wal, &shipper.replica, self.positions[0])?;
@@ -154,8 +150,8 @@ impl ShipState {
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
         let announces_shutdown = stopping && self.written[STATE] != state;
         self.announced_shutdown |= stopping;
-        let clocks =
-            reading.and_then(|reading| self.clocks.words(shipper, reading, committed, announces_shutdown));
+        let clocks = reading
+            .and_then(|reading| self.clocks.words(shipper, began, reading, committed, announces_shutdown));
 
         // An awaited position needs no write: a new bit is sent with its record, and a cleared bit can wait.
         if has_chunk || clocks.is_some() || has_new_pace || control[..AWAITED] != self.written[..AWAITED] {

@@ -158,7 +158,6 @@ impl ShipTask {
                 info!(ro = %name, %transport, "RO replaced its link");
             }
             ShipError::Link(error) => warn!(ro = %name, %error, "RO disconnected"),
-            ShipError::LeaseOverdue => warn!(ro = %name, why = %ended, "closing the link of an RO"),
             ShipError::SegmentsDeleted => {
                 warn!(
                     ro = %name,

@@ -1,55 +1,49 @@
-//! An RW that may be superseded drops the replicas whose clocks may have stopped within their epoch leases (E8).
+//! The RW ends a replica's epoch lease by its own clock too, because the replica's can stop (E8).
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+
+use headwater_attach::attach_to_rw;
+use headwater_embedded::Choice;
+use headwater_protocol::regions::{BELL_WORDS, log, progress, region};
+use headwater_protocol::replication::ReplicationPosition;
+use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::fixtures::embedded::peer;
 
-const LEASE: Duration = Duration::from_secs(4);
-const REASON: &str = "has not reported the end of its epoch lease";
+const LEASE: Duration = Duration::from_secs(1);
 
-async fn start(commit: &str, voters: &[&str]) -> Cluster {
-    let lease = format!("{}s", LEASE.as_secs());
-    let cluster = Cluster::start_of_equals(&[("commit", commit), ("lease", &lease)], voters).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn e8_an_rw_serves_no_fetch_once_a_successor_could_serve() {
+    let cluster = Cluster::start_of_equals(&[("commit", "auto"), ("lease", "1s")], &["tcp"]).await;
+    cluster.rw.until("commits wait for the RO", |rw| rw.commit == Some(CommitMode::Flushed(1))).await;
     cluster.until_all_count().await;
+    let peer = peer(&cluster.rw).await;
+    let replica = attach_to_rw(&peer, ReplicationPosition::default(), None, Choice::Tcp, None, None).unwrap();
+
+    // This replica's clock has stopped, so its own lease never ends.
+    let link = replica.link.clone();
+    let reporter = tokio::spawn(async move {
+        for clock_us in 1_000_000_000.. {
+            link.write(region::PROGRESS, progress::CLOCK, &[clock_us]).unwrap();
+            link.ring(region::PROGRESS).unwrap();
+            sleep(LEASE / 8).await;
+        }
+    });
+    let has_lease = || replica.log_region.words()[log::CLOCK_ECHO].load(Ordering::Acquire) != 0;
+    eventually("the replica has an epoch lease", async || has_lease().then_some(())).await;
+    let fetch = || replica.link.read(region::TIMESTAMPS, BELL_WORDS);
+    timeout(PATIENCE, fetch()).await.unwrap().unwrap();
+
+    cluster.ros[0].pause();
+    sleep(LEASE * 5 / 4).await;
+    let mut late = pin!(fetch());
+    assert!(timeout(LEASE / 2, &mut late).await.is_err(), "the fetch was answered, or its link has closed");
+
+    cluster.ros[0].resume();
+    timeout(PATIENCE, late).await.unwrap().unwrap();
     compare_and_set(&cluster.rw.connect().await, None, PATIENCE).await.unwrap();
-    cluster
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn e8_an_rw_that_has_stalled_keeps_its_running_replicas() {
-    let mut cluster = start("flushed 1", &["tcp"]).await;
-    for _ in 0..3 {
-        cluster.add_ro_with("tcp", &[("voter", "off")]).await;
-    }
-    for ro in &cluster.ros {
-        assert_head(ro, 0).await;
-    }
-    cluster.rw.pause();
-    tokio::time::sleep(LEASE * 3 / 2).await;
-    cluster.rw.resume();
-    compare_and_set(&cluster.rw.connect().await, Some(0), PATIENCE).await.unwrap();
-    tokio::time::sleep(LEASE / 2).await;
-    assert!(!cluster.rw.log().contains(REASON));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn e8_an_rw_without_a_quorum_drops_only_a_silent_non_voter() {
-    let mut cluster = start("flushed 1", &["tcp"]).await;
-    for transport in ["tcp", "tcp", "shm"] {
-        cluster.add_ro_with(transport, &[("voter", "off")]).await;
-        let replica = cluster.ros.last().unwrap().connect().await;
-        assert_eq!(head(&replica, Consistency::Strong, PATIENCE).await.unwrap(), Some(0));
-    }
-    let [voter, silent, running, on_this_host] = &cluster.ros[..] else { unreachable!() };
-    let paused = [silent, on_this_host, voter];
-    paused.into_iter().for_each(Node::pause);
-    cluster.rw.logged(REASON).await;
-    // By then, the RW has checked every link again.
-    tokio::time::sleep(LEASE / 2).await;
-    let mut attached = Vec::from_iter(cluster.rw.status().await.replicas.into_iter().map(|ro| ro.name));
-    attached.sort();
-    assert_eq!(attached, [voter, running, on_this_host].map(Node::name));
-    assert_eq!(cluster.rw.log().matches(REASON).count(), 1);
-
-    paused.into_iter().for_each(Node::resume);
-    let replica = silent.connect().await;
-    assert_eq!(head(&replica, Consistency::Strong, PATIENCE).await.unwrap(), Some(0));
+    assert_head(&cluster.ros[0], 0).await;
+    reporter.abort();
 }

@@ -48,7 +48,24 @@ async fn a_changed_shard_waits_for_the_log_and_for_no_fetcher() {
 
 #[test]
 fn r6_a_direct_read_needs_the_epoch_lease() {
-    assert_eq!(read(&without_epoch_lease(), &head("a")), (None, 1));
+    assert_eq!(read(&without_epoch_lease(), &head("a")), (None, 0));
+}
+
+#[test]
+fn r6_a_direct_read_that_outlasts_the_epoch_lease_serves_nothing() {
+    const LEASE_US: u64 = 200_000;
+    let Pair { state, .. } = Pair::new(LAYOUT);
+    let (table, link) = attach_with(&state, Transport::Verbs, LAYOUT, LEASE_US, Some(true.into()));
+    let pair = Pair { state, table, link };
+    // The link waits for this lock before it samples a word.
+    let stall = pair.link.sampled.lock();
+    pair.upstream().renew(lease_clock_us());
+    std::thread::scope(|threads| {
+        let reader = threads.spawn(|| read(&pair, &head("a")));
+        std::thread::sleep(Duration::from_micros(2 * LEASE_US));
+        drop(stall);
+        assert_eq!(reader.join().unwrap().0, None);
+    });
 }
 
 #[tokio::test]
