@@ -22,7 +22,7 @@ use crate::segment::{self, BLOCK_BYTES, TEMP_EXTENSION, allocate, remove_if_exis
 
 const SEGMENT: &str = "reserve.segment";
 /// Spares for the small files, one block each. A replaced file is exchanged with its spare and becomes the new spare,
-/// so only creating a file uses one up: the first `pledge` and `doubt`, and the two copies of the state.
+/// so only creating a file uses one up, such as a copy of the state.
 const SMALL_FILES: [&str; 5] = ["reserve.1", "reserve.2", "reserve.3", "reserve.4", "reserve.5"];
 
 /// Maintains a directory's spare files.

@@ -218,9 +218,11 @@ fn promises_and_the_id_are_replaced_atomically_on_a_full_disk() {
     let pledge = |number| Pledge { epoch: Epoch::new(number), by: Uuid::nil() };
     let change = |dir: &Path| {
         let dir = DataDir::open(dir).unwrap();
-        // More promises than there are spare files.
         (1..=4).for_each(|number| dir.set_pledge(pledge(number)).unwrap());
-        dir.renew_node_id().unwrap();
+        // Each replaces the file `node`, so there are more replacements than spare files.
+        for _ in 0..6 {
+            dir.renew_node_id().unwrap();
+        }
     };
     check_every_crash(Disk::Full, three_copied_epochs, change, |path, before, has_returned| {
         let after = Opened::of(path);
