@@ -1,7 +1,7 @@
 //! Copied and restored data directories.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use headwater_tests::kit::until_new_rw;
@@ -16,6 +16,22 @@ async fn copy_prototype(cluster: &mut Cluster) -> PathBuf {
     let copy = cluster.dir.path().join("copy");
     assert!(Command::new("cp").arg("-a").args([&cluster.rw.data_dir(), &copy]).status().unwrap().success());
     copy
+}
+
+/// Replaces the data directory of a stopped node with `copy`.
+fn put_back(copy: &Path, node: &Node) {
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    fs::rename(copy, node.data_dir()).unwrap();
+}
+
+/// Kills the RW of three voters. Without a successor, it also kills an RO, so that the last voter can elect nobody.
+async fn lose_rw(cluster: &mut Cluster, has_successor: bool) {
+    cluster.rw.kill();
+    if has_successor {
+        until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::NONE).await;
+    } else {
+        cluster.ros[1].kill();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,8 +57,7 @@ async fn f17_a_copy_from_before_the_cluster_grew_does_not_serve_alone() {
     until_mode(cluster.nodes(), Flushed(1)).await.cli("append s later").expect_json(0).await;
     cluster.nodes_mut().for_each(Node::kill);
 
-    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
-    fs::rename(copy, cluster.rw.data_dir()).unwrap();
+    put_back(&copy, &cluster.rw);
     cluster.rw.spawn();
     cluster.rw.logged("waiting for a peer").await;
     cluster.ros.iter_mut().for_each(Node::spawn);
@@ -58,16 +73,9 @@ async fn f17_without_peers_a_copy_from_before_the_cluster_grew_hears_the_other_v
         cluster.rw.set("peers", "");
         cluster.nodes_mut().for_each(Node::spawn);
         until_mode(cluster.nodes(), Flushed(1)).await.cli("append s later").expect_json(0).await;
-        cluster.rw.kill();
-        if has_successor {
-            until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::NONE).await;
-        } else {
-            // The remaining voter can elect nobody.
-            cluster.ros[1].kill();
-        }
+        lose_rw(&mut cluster, has_successor).await;
 
-        fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
-        fs::rename(copy, cluster.rw.data_dir()).unwrap();
+        put_back(&copy, &cluster.rw);
         cluster.rw.spawn();
         cluster.rw.logged("the cluster has grown since this data directory was copied").await;
         if !has_successor {
@@ -88,8 +96,7 @@ async fn f17_a_non_voter_does_not_block_the_restore_of_a_lone_node() {
     // Only then does it search for an RW by all means.
     let has_no_lease = async || cluster.ros[0].status().await.upstream.filter(|rw| rw.lease_ms == 0);
     eventually("the non-voter's lease has expired", has_no_lease).await;
-    fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
-    fs::rename(copy, cluster.rw.data_dir()).unwrap();
+    put_back(&copy, &cluster.rw);
     cluster.rw.set("peers", "").start().await;
     assert_eq!(cluster.rw.cli("append s restored").expect_json(0).await["seqno"], 1);
 }
@@ -102,15 +109,9 @@ async fn f17_another_cluster_that_has_used_the_address_does_not_block_a_restore(
         fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
         cluster.nodes_mut().for_each(Node::spawn);
         until_mode(cluster.nodes(), Flushed(1)).await;
-        cluster.rw.kill();
-        if has_successor {
-            until_new_rw(&Vec::from_iter(&cluster.ros), Epoch::NONE).await;
-        } else {
-            cluster.ros[1].kill();
-        }
+        lose_rw(&mut cluster, has_successor).await;
 
-        fs::remove_dir_all(cluster.rw.data_dir()).unwrap();
-        fs::rename(copy, cluster.rw.data_dir()).unwrap();
+        put_back(&copy, &cluster.rw);
         cluster.rw.set("peers", "").start().await;
         assert_eq!(cluster.rw.status().await.role, Role::Rw);
         assert_eq!(cluster.rw.cli("append s restored").expect_json(0).await["seqno"], 1);
