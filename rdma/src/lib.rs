@@ -311,7 +311,7 @@ pub trait Link: Send + Sync {
     /// | verbs, on the accepting side | fails, and its queue pair with it. If the NIC cannot refuse reads, the link closes at the deadline |
     /// | shm | is served, because a mapping cannot be revoked |
     ///
-    /// Do not call it on other links.
+    /// Do not call it on other links. Over tcp, that panics.
     fn allow_reads_until(&self, _deadline: Instant) {}
 
     /// Whether the link is closed.

@@ -114,6 +114,7 @@ pub enum Side {
 /// Raises the process's soft limit on locked memory to the hard one.
 ///
 /// The link timeout derives from `lease` and the device, and is 600 ms for a zero `lease`; see [`Timeouts`].
+/// A [read deadline](Link::allow_reads_until) needs a `lease`, and is met if it is set an eighth of that ahead, or has passed.
 ///
 /// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
 /// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`] regions or a
@@ -199,11 +200,12 @@ fn open(
     let receives = parts.receives.clone();
     let queue = Queue::new(parts).map_err(LinkError::io("query the queue pair"))?;
     let closing = Closing::new(Transport::Verbs, exports);
+    let read_check_interval = (is_accepting && !lease.is_zero()).then_some(lease / 8);
     let shared = Arc::new(Shared {
         queue: Mutex::new(queue),
         capacity: Condvar::new(),
         direct,
-        read_access: Mutex::new(ReadAccess::new(is_accepting.then_some(lease / 8))),
+        read_access: Mutex::new(ReadAccess::new(read_check_interval)),
         receives,
         is_polled: AtomicBool::new(false),
         busy_poll_us: AtomicU64::new(0),

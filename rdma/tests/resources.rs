@@ -88,6 +88,14 @@ mod verbs {
 
     #[test]
     #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
+    fn a_link_without_a_lease_costs_nothing_when_idle() {
+        let [near, far] = common::verbs_addresses();
+        let _links = common::verbs_with_lease(near, far, exports(), exports(), Duration::ZERO);
+        assert_idle(Duration::from_millis(300));
+    }
+
+    #[test]
+    #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
     fn links_leave_nothing_behind_and_cost_nothing_when_idle() {
         // librdmacm keeps the devices open after their first use.
         connect_and_drop(common::verbs);

@@ -196,9 +196,10 @@ impl Authority {
             Condition::LeaderLease => leader_us > 0,
         });
         let echo_us = checked.ok().and(echo_us)?;
+        let lease = self.quorum_lease.duration();
+        let left = lease.checked_sub(Duration::from_micros(now_us.saturating_sub(start_us)));
         // An eighth more than the lease lets the replica's last fetch arrive. A successor waits a quarter more (E3).
-        let elapsed = Duration::from_micros(now_us.saturating_sub(start_us));
-        let fetches_for = (self.quorum_lease.duration() * 9 / 8).saturating_sub(elapsed);
+        let fetches_for = left.map_or(Duration::ZERO, |left| left + lease / 8);
         Some(Grant { echo_us, fetches_for })
     }
 

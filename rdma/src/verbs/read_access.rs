@@ -12,7 +12,7 @@ pub(super) struct ReadAccess {
     deadline: ReadDeadline,
     /// Whether the queue pairs refuse READs.
     is_revoked: bool,
-    /// How often the link's thread looks for a new deadline, while none is ahead. `None` on the connecting side.
+    /// How often the link's thread looks for a new deadline, while none is ahead. `None` if the link gets no deadline.
     check_interval: Option<Duration>,
 }
 
