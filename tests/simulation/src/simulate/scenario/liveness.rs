@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
 use headwater_client::{Cas, ClientError};
+use headwater_harness::accidents::Testbed;
 use headwater_harness::cluster::Node;
 use headwater_harness::load::Load;
 use headwater_harness::{Explanation, FaultTestbed, LivenessCheck, health};
-use headwater_protocol::status::NodeStatus;
+use headwater_protocol::status::{NodeStatus, Role};
 use headwater_protocol::{Seqno, ShardName};
 use tokio::time::sleep;
 use tracing::info;
@@ -118,16 +119,29 @@ impl Cluster {
     async fn explain_outage(&self, rw: usize, faults: &[Fault], catch_up: &mut CatchUp) -> Explanation<Wait> {
         let reports = self.log_statuses().await;
         let conditions = self.conditions(self.expected_rw(rw, &reports), faults);
-        let needed_ros = usize::from(self.features.commit.replicas());
         if !self.has_elections() && conditions.viable_groups().is_empty() {
             Explanation::JustifiedWait(Wait::RwLost)
         } else if self.must_wait(&conditions, faults).await {
             Explanation::JustifiedWait(Wait::WriteAtRisk)
-        } else if faults.contains(&Fault::SlowDisk) && catch_up.has_advanced(&reports, needed_ros) {
+        } else if faults.contains(&Fault::SlowDisk) && self.is_catching_up(&reports, catch_up) {
             Explanation::Progress
         } else {
             Explanation::None
         }
+    }
+
+    /// Whether an RO has made progress since the last call.
+    fn is_catching_up(&self, reports: &[NodeStatus], catch_up: &mut CatchUp) -> bool {
+        let is_attached = |name: &str| reports.iter().flat_map(|rw| &rw.replicas).any(|ro| ro.name == name);
+        let is_ro = |name: &str| reports.iter().any(|report| report.name == name && report.role == Role::Ro);
+        let mut has_advanced = catch_up.has_advanced(reports, self.features.commit.replicas().into());
+        for node in 0..self.nodes.len() {
+            let name = self.name(node);
+            if is_ro(&name) && !is_attached(&name) {
+                has_advanced |= catch_up.has_written_more(&self.site.data_dir(node));
+            }
+        }
+        has_advanced
     }
 
     /// The statuses of the nodes that respond.
