@@ -25,7 +25,7 @@ async fn e8_an_rw_serves_no_fetch_once_a_successor_could_serve() {
     // This replica's clock has stopped, so its own lease never ends.
     let link = replica.link.clone();
     let reporter = tokio::spawn(async move {
-        for clock_us in 1_000_000_000.. {
+        for clock_us in 1_000_000_000..u64::MAX {
             link.write(region::PROGRESS, progress::CLOCK, &[clock_us]).unwrap();
             link.ring(region::PROGRESS).unwrap();
             sleep(LEASE / 8).await;
