@@ -128,7 +128,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -302,17 +302,17 @@ pub trait Link: Send + Sync {
         None
     }
 
-    /// Serves the peer's reads only until `deadline`. Later calls can only extend it, and without any call there is no limit.
-    /// Writes are unaffected.
+    /// Serves the peer's reads only until `deadline_us` on the [lease clock](headwater_timestamp::lease_clock_us), which counts a suspend.
+    /// Later calls can only extend it, and without any call there is no limit. Writes are unaffected.
     ///
     /// | Link | A read after the deadline |
     /// | --- | --- |
     /// | [Multiplexed](multiplexed_link) tcp | waits until the deadline is extended |
-    /// | verbs, on the accepting side | fails, and its queue pair with it. If the NIC cannot refuse reads, the link closes at the deadline |
+    /// | verbs | fails, and its queue pair with it. If the NIC cannot refuse reads, the link closes at the deadline |
     /// | shm | is served, because a mapping cannot be revoked |
     ///
     /// Do not call it on other links. Over tcp, that panics.
-    fn allow_reads_until(&self, _deadline: Instant) {}
+    fn allow_reads_until(&self, _deadline_us: u64) {}
 
     /// Whether the link is closed.
     fn closed(&self) -> bool;

@@ -301,10 +301,11 @@ impl Link for TcpLink {
         Some(Box::pin(async { self.shared.close(responses::run_as_task(&self.shared).await) }))
     }
 
-    fn allow_reads_until(&self, deadline: Instant) {
+    fn allow_reads_until(&self, deadline_us: u64) {
         assert!(self.shared.backlog.is_some(), "only a multiplexed link can hold responses back");
-        self.shared.read_deadline.lock().extend(deadline);
-        self.shared.read_deadline_extended.notify_one();
+        if self.shared.read_deadline.lock().extend(deadline_us) {
+            self.shared.read_deadline_extended.notify_one();
+        }
     }
 
     fn closed(&self) -> bool {

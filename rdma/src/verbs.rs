@@ -114,7 +114,6 @@ pub enum Side {
 /// Raises the process's soft limit on locked memory to the hard one.
 ///
 /// The link timeout derives from `lease` and the device, and is 600 ms for a zero `lease`; see [`Timeouts`].
-/// A [read deadline](Link::allow_reads_until) needs a `lease`, and is met if it is set an eighth of that ahead, or has passed.
 ///
 /// Errors: [`LinkError::Io`], [`LinkError::Locked`], [`LinkError::Refused`], [`LinkError::Closed`] (the peer
 /// disconnected). Panics if `exports` has more than [`EXPORTS_MAX`] regions or a
@@ -196,16 +195,16 @@ fn open(
         .and_then(|()| socket.set_nonblocking(true))
         .map_err(LinkError::io("configure the socket"))?;
 
+    let read_access = ReadAccess::new().map_err(LinkError::io("create a timer"))?;
     let Endpoint { id, channel, registered, parts, .. } = endpoint;
     let receives = parts.receives.clone();
     let queue = Queue::new(parts).map_err(LinkError::io("query the queue pair"))?;
     let closing = Closing::new(Transport::Verbs, exports);
-    let read_check_interval = (is_accepting && !lease.is_zero()).then_some(lease / 8);
     let shared = Arc::new(Shared {
         queue: Mutex::new(queue),
         capacity: Condvar::new(),
         direct,
-        read_access: Mutex::new(ReadAccess::new(read_check_interval)),
+        read_access,
         receives,
         is_polled: AtomicBool::new(false),
         busy_poll_us: AtomicU64::new(0),
@@ -245,7 +244,7 @@ struct Shared {
     /// Notified when [`Queue::has_capacity`] may have become true, or the link has closed.
     capacity: Condvar,
     direct: DirectReads,
-    read_access: Mutex<ReadAccess>,
+    read_access: ReadAccess,
     receives: Arc<Receives>,
     /// Whether a thread polls for doorbells, so that they need not wake the link's.
     is_polled: AtomicBool,
@@ -461,8 +460,8 @@ impl Link for VerbsLink {
         self.shared.take_doorbells();
     }
 
-    fn allow_reads_until(&self, deadline: Instant) {
-        self.shared.allow_reads_until(deadline);
+    fn allow_reads_until(&self, deadline_us: u64) {
+        self.shared.allow_reads_until(deadline_us);
     }
 
     fn closed(&self) -> bool {

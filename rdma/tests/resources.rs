@@ -88,9 +88,10 @@ mod verbs {
 
     #[test]
     #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
-    fn a_link_without_a_lease_costs_nothing_when_idle() {
+    fn a_link_past_its_read_deadline_costs_nothing_when_idle() {
         let [near, far] = common::verbs_addresses();
-        let _links = common::verbs_with_lease(near, far, exports(), exports(), Duration::ZERO);
+        let links = common::verbs_with_lease(near, far, exports(), exports(), Duration::ZERO);
+        links.1.allow_reads_until(headwater_timestamp::lease_clock_us());
         assert_idle(Duration::from_millis(300));
     }
 

@@ -35,8 +35,8 @@ use crate::write::writer::{Basis, Writer};
 pub(crate) struct Grant {
     /// The value of the replica's clock from which it runs.
     pub(crate) echo_us: u64,
-    /// For how long the RW still serves the replica's fetches, from the clock reading that it was decided with (E8).
-    pub(crate) fetches_for: Duration,
+    /// The value of the RW's clock until which the link serves the replica's fetches (E8).
+    pub(crate) fetches_until_us: u64,
 }
 
 /// The conditions under which one epoch's RW answers.
@@ -196,11 +196,10 @@ impl Authority {
             Condition::LeaderLease => leader_us > 0,
         });
         let echo_us = checked.ok().and(echo_us)?;
-        let lease = self.quorum_lease.duration();
-        let left = lease.checked_sub(Duration::from_micros(now_us.saturating_sub(start_us)));
+        let lease_us = u64::try_from(self.quorum_lease.duration().as_micros()).expect("a lease is short");
         // An eighth more than the lease lets the replica's last fetch arrive. A successor waits a quarter more (E3).
-        let fetches_for = left.map_or(Duration::ZERO, |left| left + lease / 8);
-        Some(Grant { echo_us, fetches_for })
+        let fetches_until_us = start_us + lease_us + lease_us / 8;
+        Some(Grant { echo_us, fetches_until_us })
     }
 
     /// Whether this RW could start another epoch. With etcd, that takes the leader key itself.

@@ -28,11 +28,13 @@ static struct {
     _Atomic int64_t tick_ns;        // of the monotonic clock; 0: unchanged
     _Atomic int64_t state_hangs;
     _Atomic int64_t flush_delay_ns;
+    _Atomic int64_t suspended_seconds; // that the monotonic clock has not counted
 } *faults;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int failed = syscall(SYS_clock_gettime, clock, time);
     if (!failed && clock == CLOCK_REALTIME && faults) time->tv_sec += faults->seconds;
+    if (!failed && clock == CLOCK_MONOTONIC && faults) time->tv_sec -= faults->suspended_seconds;
     int64_t tick_ns = faults ? faults->tick_ns : 0;
     if (!failed && clock == CLOCK_MONOTONIC && tick_ns) time->tv_nsec -= time->tv_nsec % tick_ns;
     return failed;

@@ -33,7 +33,7 @@ impl FaultyHost {
         let mut compiler = Command::new("cc");
         let compiled = compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
         assert!(compiled.expect("`cc` can be started").success(), "faulty_host.c compiles");
-        fs::write(&words, [0; 56]).expect("a file can be written");
+        fs::write(&words, [0; 64]).expect("a file can be written");
         // Keeps the library of `scripts/soak --pauses`.
         let preloaded = format!("{} {}", library.display(), std::env::var("LD_PRELOAD").unwrap_or_default());
         let variables = [("LD_PRELOAD", preloaded), ("FAULTS", words.display().to_string())];
@@ -58,6 +58,12 @@ impl FaultyHost {
     /// Makes `Instant` advance in steps, as with Linux's clock source `jiffies`. Call it before the node starts.
     pub fn set_clock_tick_ms(&self, ms: i64) {
         self.set(4, ms * 1_000_000);
+    }
+
+    /// Leaves that time out of `Instant`, as a suspend does. Call it while the node has been paused for longer.
+    /// Afterwards the node's timed waits can spin, because the kernel's clock is ahead.
+    pub fn set_suspended_s(&self, seconds: i64) {
+        self.set(7, seconds);
     }
 
     /// Makes the log's writes hang, or lets the blocked calls proceed.

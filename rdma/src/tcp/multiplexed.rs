@@ -86,7 +86,7 @@ async fn execute_frames(shared: &Shared, socket: &AsyncFd<BorrowedFd<'_>>) -> En
     let mut responses = Backlog::default();
     // The responses that wait for an extension of the read deadline. Frames still run meanwhile, because it may depend on them.
     let mut held: Vec<u64> = Vec::new();
-    let allows_reads = || !shared.read_deadline.lock().has_passed(std::time::Instant::now());
+    let allows_reads = || !shared.read_deadline.lock().has_passed();
     let mut heard_at = Instant::now();
     // The timer is moved only when it fires, and not for each frame.
     let mut timer = pin!(sleep_until(heard_at + shared.silence_max));

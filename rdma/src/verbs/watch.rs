@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use super::Shared;
 use super::cm::Event;
@@ -15,13 +14,11 @@ impl Shared {
     pub(super) fn watch(&self) -> CloseReason {
         loop {
             self.take_doorbells();
-            let Ok(next_check) =
-                self.with_queue(Queue::arm_sends).and_then(|()| self.enforce_read_deadline())
-            else {
+            if self.with_queue(Queue::arm_sends).and_then(|()| self.enforce_read_deadline()).is_err() {
                 // The link is already closed, so this reason is ignored.
                 return CloseReason::Here;
-            };
-            if let Err(why) = self.wait_for_event(next_check) {
+            }
+            if let Err(why) = self.wait_for_event() {
                 return why;
             }
         }
@@ -41,13 +38,18 @@ impl Shared {
         }
     }
 
-    fn wait_for_event(&self, until: Option<Instant>) -> Result<(), CloseReason> {
-        let mut fds = [readable(&*self.channel), readable(&*self.id), readable(self.stream.socket())];
-        match wait(&mut fds, until) {
-            Err(error) if error.kind() == ErrorKind::TimedOut => return Ok(()),
-            result => result.map_err(CloseReason::io)?,
+    fn wait_for_event(&self) -> Result<(), CloseReason> {
+        let mut fds = [
+            readable(&*self.channel),
+            readable(&*self.id),
+            readable(self.stream.socket()),
+            readable(&self.read_access),
+        ];
+        wait(&mut fds, None).map_err(CloseReason::io)?;
+        let [has_completion, has_event, has_data, has_expired] = fds.map(|fd| !fd.revents().is_empty());
+        if has_expired {
+            self.read_access.take_expiry().map_err(CloseReason::io)?;
         }
-        let [has_completion, has_event, has_data] = fds.map(|fd| !fd.revents().is_empty());
         // A removed device can fail the channel, and the id's event says why.
         if has_event {
             // The lock keeps `Queue::close` from destroying the queue pair while librdmacm may use it.

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use headwater_rdma::{Post, Source, Transfer, multiplexed_link};
+use headwater_timestamp::lease_clock_us;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -159,7 +160,7 @@ fn a_link_reads_once_its_receiver_is_taken() {
 fn e8_responses_wait_for_an_extension_of_the_read_deadline_and_writes_do_not() {
     let runtime = runtime();
     let peer = fake_peer(&runtime, DEADLINE);
-    peer.link.allow_reads_until(Instant::now());
+    peer.link.allow_reads_until(lease_clock_us());
     peer.table.words()[8].store(5, Ordering::SeqCst);
     peer.table.words()[9].store(6, Ordering::SeqCst);
     for word in [8, 9] {
@@ -171,9 +172,9 @@ fn e8_responses_wait_for_an_extension_of_the_read_deadline_and_writes_do_not() {
     assert_eq!(peer.to_agent.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     peer.to_agent.set_nonblocking(false).unwrap();
 
-    peer.link.allow_reads_until(Instant::now() + 2 * DEADLINE);
+    peer.link.allow_reads_until(u64::MAX);
     assert_eq!(receive(&peer.to_agent, 2), [5, 6]);
-    peer.link.allow_reads_until(Instant::now());
+    peer.link.allow_reads_until(lease_clock_us());
     assert_serves_reads(&peer);
 }
 
@@ -181,7 +182,7 @@ fn e8_responses_wait_for_an_extension_of_the_read_deadline_and_writes_do_not() {
 fn a_peer_with_too_many_reads_after_the_deadline_loses_its_link() {
     let runtime = runtime();
     let peer = fake_peer(&runtime, DEADLINE);
-    peer.link.allow_reads_until(Instant::now());
+    peer.link.allow_reads_until(lease_clock_us());
     send(&peer.to_agent, &[frame(READ, TABLE, 9, &[]).repeat(4096), frame(WRITE, LOG, 8, &[1])].concat());
     wait_for("the write lands", || peer.log.words()[8].load(Ordering::SeqCst) == 1);
     assert!(!peer.link.closed());

@@ -1,6 +1,7 @@
 //! Direct reads, on the further queue pairs of an embedded replica's link.
 
 use headwater_rdma::EXPORTS_MAX;
+use headwater_timestamp::lease_clock_us;
 
 use super::failures::Cut;
 use super::*;
@@ -79,18 +80,16 @@ fn e8_reads_end_at_the_deadline_unless_it_is_extended() {
     let table = export(TABLE, 64, Access::Read);
     let log = export(LOG, 64, Access::Write);
     let (link, owner) = connect(vec![table.clone(), log.clone()]);
-    owner.allow_reads_until(Instant::now());
+    owner.allow_reads_until(lease_clock_us());
     link.write(LOG, DATA, &[7]).unwrap();
     wait_for("the write lands", || word(&log.region, DATA) == 7);
 
-    let deadline = Instant::now() + Duration::from_secs(3);
-    owner.allow_reads_until(deadline);
+    let deadline_us = lease_clock_us() + 3_000_000;
+    owner.allow_reads_until(deadline_us);
     value(link.read(TABLE, DATA)).unwrap();
     assert_fresh(&*link, &table.region, DATA);
-    // This wakes the owner's thread, whose own checks are rare with so long a lease.
-    link.ring(LOG).unwrap();
 
-    thread::sleep((deadline + Duration::from_secs(1)).saturating_duration_since(Instant::now()));
+    thread::sleep(Duration::from_micros((deadline_us + 1_000_000).saturating_sub(lease_clock_us())));
     for _ in 0..100 {
         assert_eq!(link.read_directly(TABLE, DATA), None);
     }

@@ -24,6 +24,8 @@ use super::{AttachError, Attacher, Stream, next_request};
 const MEMORY_BYTES: u64 = 1 << 20;
 /// The file descriptors of one handshake or link. Each takes a connection permit.
 const FILES: u32 = 3;
+/// What a verbs link needs beyond those: its event channels, and the timer of its read deadline.
+const VERBS_FILES: u32 = 4;
 
 impl Attacher {
     pub(super) fn embedded_handshake(&self, wire: Wire, hello: Hello) -> Result<(), AttachError> {
@@ -39,13 +41,14 @@ impl Attacher {
         if let Some((refusal, message)) = self.check_embedded(&hello) {
             return self.refuse(&mut stream, refusal, message);
         }
-        let resources = self.reserve().or_else(|why| self.refuse(&mut stream, Refusal::Stopping, why))?;
+        let resources =
+            self.reserve(FILES).or_else(|why| self.refuse(&mut stream, Refusal::Stopping, why))?;
         let mut welcome = self.welcome.clone();
         (welcome.members, welcome.shm_socket) = (self.members.list(), shm_socket);
         (welcome.verbs, welcome.no_verbs) = self.verbs.offer();
-        // A verbs link takes twice as much: a staging buffer, a read buffer and two event channels. The replica then
+        // A verbs link takes twice the memory, for a staging buffer and a read buffer. The replica then
         // attaches with it in another handshake.
-        let has_room = || self.reserve().and_then(|_link| self.reserve());
+        let has_room = || self.reserve(VERBS_FILES).and_then(|_link| self.reserve(FILES));
         let shortage = if welcome.verbs.is_empty() { None } else { has_room().err() };
         if let Some(why) = &shortage {
             welcome.verbs = Vec::new();
@@ -65,7 +68,7 @@ impl Attacher {
                 if *transport == Transport::Verbs =>
             {
                 // Not a refusal, after which the replica would try no other transport.
-                Some(Box::new(self.reserve().map_err(io::Error::other)?))
+                Some(Box::new(self.reserve(VERBS_FILES).map_err(io::Error::other)?))
             }
             _ => None,
         };
@@ -110,9 +113,9 @@ impl Attacher {
     }
 
     /// Charges one handshake or link like a client. Links cannot be shed, so they get only half of the memory.
-    fn reserve(&self) -> Result<(BufferCharge, ConnectionPermit, Arc<()>), String> {
+    fn reserve(&self, files: u32) -> Result<(BufferCharge, ConnectionPermit, Arc<()>), String> {
         let permits =
-            self.permits.take_many(FILES).ok_or("it has too many connections; raise connections_max")?;
+            self.permits.take_many(files).ok_or("it has too many connections; raise connections_max")?;
         let reservation = self.replicas.embedded.reservation.clone();
         if (Arc::strong_count(&reservation) as u64 - 1) * MEMORY_BYTES > self.memory.client_bytes().1 / 2 {
             return Err("embedded replicas use half of its memory for clients; give it more memory".into());

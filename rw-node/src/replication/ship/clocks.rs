@@ -97,11 +97,9 @@ impl Clocks {
     }
 
     /// The clock words of a shipment with the commit LSN `committed`, if it needs any. With `is_urgent`, it does.
-    /// The shipment `began` before the `reading`.
     pub(super) fn words(
         &mut self,
         shipper: &Shipper,
-        began: Instant,
         reading: Reading,
         committed: Lsn,
         is_urgent: bool,
@@ -111,7 +109,7 @@ impl Clocks {
             shipper.authority.may_renew(&mut self.renewal, self.replica_us, reading.now_us, committed);
         // E8. The replica's clock can stop, so the link also ends the lease by the RW's. This precedes the renewal's post.
         if let Some(grant) = grant {
-            shipper.replica.link.allow_reads_until(began + grant.fetches_for);
+            shipper.replica.link.allow_reads_until(grant.fetches_until_us);
         }
         // The first lease needs a confirmation that follows the first report, so that should not wait for a heartbeat.
         if !was_waiting && self.renewal.unconfirmed_since_us().is_some() {

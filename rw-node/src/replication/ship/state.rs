@@ -150,8 +150,8 @@ impl ShipState {
         let control = [wal.epoch().get(), tail.get(), committed.get(), state, awaited | flags];
         let announces_shutdown = stopping && self.written[STATE] != state;
         self.announced_shutdown |= stopping;
-        let clocks = reading
-            .and_then(|reading| self.clocks.words(shipper, began, reading, committed, announces_shutdown));
+        let clocks =
+            reading.and_then(|reading| self.clocks.words(shipper, reading, committed, announces_shutdown));
 
         // An awaited position needs no write: a new bit is sent with its record, and a cleared bit can wait.
         if has_chunk || clocks.is_some() || has_new_pace || control[..AWAITED] != self.written[..AWAITED] {

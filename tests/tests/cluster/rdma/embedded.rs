@@ -84,7 +84,7 @@ async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
-async fn the_rw_charges_a_link_for_its_six_files() {
+async fn the_rw_charges_a_link_for_its_seven_files() {
     // Two links fit, with the second one's first handshake.
     let cluster = Cluster::start(&[("lease", "30s"), ("connections-max", "20")], &[]).await;
     let mut peer = crate::fixtures::embedded::peer(&cluster.rw).await;
@@ -100,8 +100,10 @@ async fn the_rw_charges_a_link_for_its_six_files() {
     };
     let (_first, before) = (attach().unwrap(), files().await);
     let _second = attach().unwrap();
-    eventually("the second link has at most six files", async || (files().await <= before + 6).then_some(()))
-        .await;
+    eventually("the second link has at most seven files", async || {
+        (files().await <= before + 7).then_some(())
+    })
+    .await;
     // A refusal would keep `auto` from trying tcp.
     let error = attach().err().unwrap();
     assert!(
