@@ -1,15 +1,36 @@
 //! Decides whether a view's state is current for a read. No I/O.
 
+use std::time::{Duration, SystemTime};
+
 use tokio::time::Instant;
 
 use crate::{Consistency, Lsn};
+
+/// A time on two clocks, because the monotonic one does not count a suspend, and the wall clock can be set back.
+#[derive(Clone, Copy)]
+pub(super) struct Moment {
+    monotonic: Instant,
+    wall: SystemTime,
+}
+
+impl Moment {
+    pub(super) fn now() -> Moment {
+        Moment { monotonic: Instant::now(), wall: SystemTime::now() }
+    }
+
+    /// The longer of the two clocks' results.
+    fn since(self, earlier: Moment) -> Duration {
+        (self.monotonic - earlier.monotonic).max(self.wall.duration_since(earlier.wall).unwrap_or_default())
+    }
+}
 
 /// A read, as of its arrival.
 pub(super) struct Read {
     consistency: Consistency,
     /// The session's position.
     session: Lsn,
-    arrival: Instant,
+    /// Only a `bounded` read has one.
+    arrival: Option<Moment>,
     /// The number of syncs that were sent before it.
     syncs: u64,
 }
@@ -44,7 +65,7 @@ pub(super) enum Decision {
 struct Sync {
     number: u64,
     is_strong: bool,
-    sent_at: Instant,
+    sent_at: Moment,
     /// The embedded replica's link that was tracking the prefix by then (V5).
     link: Option<u64>,
 }
@@ -66,7 +87,7 @@ pub(super) struct Progress {
     /// Whether the state has reached a mark since it was opened or reset.
     is_built: bool,
     /// The state has every write that was acknowledged before this time.
-    fresh_at: Option<Instant>,
+    fresh_at: Option<Moment>,
     /// The syncs that reads have needed since the last mark.
     strong_wanted: Option<Instant>,
     is_weak_wanted: bool,
@@ -76,7 +97,13 @@ pub(super) struct Progress {
 
 impl Progress {
     /// The caller must have loaded `session` first (R1).
-    pub(super) fn arrive(&self, consistency: Consistency, session: Lsn, arrival: Instant) -> Read {
+    pub(super) fn arrive(
+        &self,
+        consistency: Consistency,
+        session: Lsn,
+        now: impl FnOnce() -> Moment,
+    ) -> Read {
+        let arrival = matches!(consistency, Consistency::Bounded(_)).then(now);
         Read { consistency, session, arrival, syncs: self.syncs }
     }
 
@@ -84,7 +111,9 @@ impl Progress {
         let Some((first, last)) = self.clean else { return Decision::Wait };
         let is_recent = match read.consistency {
             Consistency::Strong => false,
-            Consistency::Bounded(age) => self.fresh_at.is_some_and(|at| read.arrival - at < age),
+            Consistency::Bounded(age) => {
+                read.arrival.zip(self.fresh_at).is_some_and(|(arrival, at)| arrival.since(at) < age)
+            }
             Consistency::AtLeast(_) | Consistency::Eventual => true,
         };
         if is_recent && last >= read.floor() {
@@ -128,7 +157,7 @@ impl Progress {
     }
 
     /// Returns whether the caller must now send the sync.
-    pub(super) fn begin_sync(&mut self, level: Consistency, link: Option<u64>, now: Instant) -> bool {
+    pub(super) fn begin_sync(&mut self, level: Consistency, link: Option<u64>, now: Moment) -> bool {
         let is_free = self.stream.has_mark && self.stream.in_flight.is_none();
         if is_free {
             self.syncs += 1;

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::progress::{Decision, Progress, Read};
+use super::progress::{Decision, Moment, Progress, Read};
 use super::{Local, ViewError};
 use crate::watch::subscription::SyncSender;
 use crate::{Client, ClientError, Consistency, Lsn};
@@ -96,7 +96,8 @@ impl Shared {
     ) -> Result<(OwnedRwLockReadGuard<AnyState>, Lsn), ViewError> {
         self.check_process()?;
         let (session, arrival) = (self.client.position(), Instant::now());
-        let arrive = || self.unless_failed(|status| status.progress.arrive(consistency, session, arrival));
+        let arrive =
+            || self.unless_failed(|status| status.progress.arrive(consistency, session, Moment::now));
         let mut why = "it is waiting for its node, for `apply`, or for an earlier read to end";
         let serve = async {
             let mut read = arrive()?;
@@ -131,7 +132,7 @@ impl Shared {
     pub(super) fn try_read(&self, consistency: Consistency) -> Option<(OwnedRwLockReadGuard<AnyState>, Lsn)> {
         self.check_process().ok()?;
         let (session, state) = (self.client.position(), self.state.clone().try_read_owned().ok()?);
-        let read = self.status.lock().progress.arrive(consistency, session, Instant::now());
+        let read = self.status.lock().progress.arrive(consistency, session, Moment::now);
         let Ok(Decision::Serve(lsn)) = self.decide(&read) else { return None };
         self.client.observe(lsn);
         Some((state, lsn))
@@ -157,7 +158,7 @@ impl Shared {
         let mut status = self.status.lock();
         status.progress.want(level, self.client.expiry());
         if let Some(sender) = status.sender.clone()
-            && status.progress.begin_sync(level, link, Instant::now())
+            && status.progress.begin_sync(level, link, Moment::now())
         {
             drop(status);
             sender.send(level, read.floor().max(self.client.position()), &self.runtime);

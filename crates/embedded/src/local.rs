@@ -81,8 +81,7 @@ impl Session {
                 }
             };
             // Not `began`: a clone may have advanced the session between then and `query`.
-            let now = Instant::now();
-            let arrival = state.nanos(now.checked_sub(age).unwrap_or(now));
+            let arrival = state.backdate(Instant::now(), age);
             state.strong_on(&upstream, &query, arrival, deadline).await.ok()?
         };
         self.finish(timeout_at(deadline.into(), serve).await.ok()?).served()

@@ -3,7 +3,7 @@
 use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwapOption, Guard};
 use headwater_shard_log::ShardLog;
@@ -25,6 +25,8 @@ pub struct ReplicaState {
     pub upstream: watch::Sender<Option<Arc<Upstream>>>,
     /// The same link, for reads: loading it takes no lock and no reference count.
     current: ArcSwapOption<Upstream>,
+    /// The lease clock, just before `started`.
+    started_us: u64,
     started: Instant,
     /// The number of the last shared fetch, on any link.
     last_fetch: AtomicU64,
@@ -40,6 +42,7 @@ impl ReplicaState {
             stats: Default::default(),
             upstream: Default::default(),
             current: Default::default(),
+            started_us: lease_clock_us(),
             started: Instant::now(),
             last_fetch: Default::default(),
             contact: Contact::new(),
@@ -64,6 +67,15 @@ impl ReplicaState {
     #[inline]
     pub fn nanos(&self, at: Instant) -> Nanos {
         Nanos(u64::try_from(at.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    /// A `bounded` read is served as a strong one that arrived `age` earlier. Returns that time, for [`ReplicaState::strong`].
+    pub fn backdate(&self, arrival: Instant, age: Duration) -> Nanos {
+        // That clock does not count suspends, and any of them may have come after a cached fetch.
+        let awake = self.started.elapsed();
+        let total = Duration::from_micros(lease_clock_us().saturating_sub(self.started_us));
+        let age = age.saturating_sub(total.saturating_sub(awake));
+        arrival.checked_sub(age).map_or(Nanos(0), |at| self.nanos(at))
     }
 
     /// Every fetch with this number or a higher one is sent after this call (R1).
@@ -97,5 +109,24 @@ impl ReplicaState {
             0 => None,
             as_of => Some(lease_clock_us().saturating_sub(as_of)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::Lsn;
+
+    use super::*;
+
+    #[test]
+    fn a_suspend_counts_toward_the_age_of_a_bounded_read() {
+        let mut state = ReplicaState::new(Arc::default(), Positions::new(Lsn::ZERO, Lsn::ZERO, Lsn::ZERO));
+        let arrival = Instant::now() + Duration::from_hours(2);
+        let half_way = state.nanos(arrival - Duration::from_mins(30));
+        assert!(state.backdate(arrival, Duration::from_hours(1)) < half_way);
+        assert_eq!(state.backdate(arrival, Duration::MAX), Nanos(0));
+
+        state.started_us -= 2_000_000;
+        assert_eq!(state.backdate(arrival, Duration::from_secs(1)), state.nanos(arrival));
     }
 }

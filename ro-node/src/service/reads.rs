@@ -92,8 +92,7 @@ fn need(state: &State, query: &impl Query, consistency: Consistency, arrival: In
         Consistency::Strong => Need::Timestamps(state.nanos(arrival)),
         // Served as a strong read that arrived `age` earlier, so both share one implementation and one proof.
         Consistency::Bounded(age) if !fresh_enough(state, age) => {
-            let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
-            Need::Timestamps(Nanos(state.nanos(arrival).0.saturating_sub(age)))
+            Need::Timestamps(state.backdate(arrival, age))
         }
         Consistency::AtLeast(lsn) if state.positions.applied.get() < lsn => Need::Applied(lsn),
         // A checkpoint's shards are at different LSNs, so one may have a commit that another lacks (R7).

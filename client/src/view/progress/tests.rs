@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::Decision::{Retry, Serve, Sync, Wait};
 use super::*;
 use crate::Consistency::{AtLeast, Bounded, Eventual, Strong};
@@ -15,11 +13,11 @@ fn at(number: u64) -> Progress {
 }
 
 fn arrive(progress: &Progress, level: Consistency, session: u64) -> Read {
-    progress.arrive(level, lsn(session), Instant::now())
+    progress.arrive(level, lsn(session), Moment::now)
 }
 
 fn sync(progress: &mut Progress, level: Consistency, mark: u64) {
-    assert!(progress.begin_sync(level, Some(7), Instant::now()));
+    assert!(progress.begin_sync(level, Some(7), Moment::now()));
     progress.mark(lsn(mark), true);
 }
 
@@ -46,9 +44,9 @@ fn v3_strong_reads_share_only_a_strong_sync_that_was_sent_after_they_arrived() {
     let mut progress = at(10);
     let early = arrive(&progress, Strong, 0);
     sync(&mut progress, Eventual, 15);
-    assert!(progress.begin_sync(Strong, None, Instant::now()));
+    assert!(progress.begin_sync(Strong, None, Moment::now()));
     let late = arrive(&progress, Strong, 0);
-    assert!(!progress.begin_sync(Strong, None, Instant::now()));
+    assert!(!progress.begin_sync(Strong, None, Moment::now()));
     progress.mark(lsn(18), false);
     assert_eq!(progress.decide(&early), Sync(Strong));
     progress.mark(lsn(20), true);
@@ -83,14 +81,20 @@ fn a_weak_read_needs_the_rw_only_if_its_node_lags() {
 
 #[test]
 fn a_bounded_read_counts_from_when_the_sync_was_sent() {
-    let (mut progress, sent, second) = (at(10), Instant::now(), Duration::from_secs(1));
+    let (mut progress, sent, second) = (at(10), Moment::now(), Duration::from_secs(1));
     progress.begin_sync(Strong, None, sent);
     progress.mark(lsn(10), true);
     progress.end_stream();
-    let decide = |age, after| {
-        progress.decide(&progress.arrive(Bounded(age * second), Lsn::ZERO, sent + after * second))
+    let decide = |age, monotonic, wall| {
+        let now = || Moment { monotonic: sent.monotonic + monotonic * second, wall };
+        progress.decide(&progress.arrive(Bounded(age * second), Lsn::ZERO, now))
     };
-    assert_eq!([decide(2, 1), decide(2, 3), decide(0, 0)], [Serve(lsn(10)), Sync(Strong), Sync(Strong)]);
+    assert_eq!(decide(2, 1, sent.wall + second), Serve(lsn(10)));
+    assert_eq!(decide(2, 3, sent.wall + 3 * second), Sync(Strong));
+    assert_eq!(decide(0, 0, sent.wall), Sync(Strong));
+    assert_eq!(decide(2, 1, sent.wall + 3 * second), Sync(Strong), "the host was suspended");
+    assert_eq!(decide(2, 1, sent.wall - second), Serve(lsn(10)), "the wall clock was set back");
+    assert_eq!(decide(2, 3, sent.wall - second), Sync(Strong));
 }
 
 #[test]
