@@ -85,8 +85,8 @@ async fn with_busy_poll_it_makes_no_system_calls_until_it_is_idle() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs RDMA devices: scripts/test-in-soft-roce"]
 async fn the_rw_charges_a_link_for_its_seven_files() {
-    // Two links fit, with the second one's first handshake.
-    let cluster = Cluster::start(&[("lease", "30s"), ("connections-max", "20")], &[]).await;
+    // A third link does not fit, with its first handshake. With six files each, it would.
+    let cluster = Cluster::start(&[("lease", "30s"), ("connections-max", "23")], &[]).await;
     let mut peer = crate::fixtures::embedded::peer(&cluster.rw).await;
     peer.rdma = verbs().rdma;
     let mut attach = || {
