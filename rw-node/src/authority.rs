@@ -70,14 +70,18 @@ impl Authority {
     /// `age` is how stale the answer may be. `arrival` is that of the request, if `act` needs a confirmation.
     #[inline(always)]
     fn check(&self, act: Act, age: Duration, arrival: Option<Instant>) -> Result<(), Condition> {
-        act.check(|condition| match condition {
-            Condition::Running => !self.stop.is_stopped(),
-            Condition::AcceptsWrites => self.writer.accepts_writes(),
-            Condition::LogConfirmed => self.committer.is_confirmed(),
-            Condition::QuorumLease => self.quorum_lease.holds(age),
-            Condition::Confirmed => arrival.is_some_and(|arrival| self.confirmations.hold(arrival)),
-            Condition::LeaderLease => self.leader_lease.as_ref().is_none_or(|lease| lease.holds()),
-        })
+        // Inlined, so that each act compiles to the sequence of its conditions.
+        act.check(
+            #[inline(always)]
+            |condition| match condition {
+                Condition::Running => !self.stop.is_stopped(),
+                Condition::AcceptsWrites => self.writer.accepts_writes(),
+                Condition::LogConfirmed => self.committer.is_confirmed(),
+                Condition::QuorumLease => self.quorum_lease.holds(age),
+                Condition::Confirmed => arrival.is_some_and(|arrival| self.confirmations.hold(arrival)),
+                Condition::LeaderLease => self.leader_lease.as_ref().is_none_or(|lease| lease.holds()),
+            },
+        )
     }
 
     /// Whether state of any age may be served.

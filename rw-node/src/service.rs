@@ -126,7 +126,8 @@ impl Service for Rw {
     }
 
     fn defers_strong_reads(&self, arrival: Instant) -> bool {
-        self.authority.awaits_confirmation(arrival)
+        // The reads are checked again when they are served. After a wrong prediction, they wait one by one.
+        !self.authority.confirmations().are_immediate() && self.authority.awaits_confirmation(arrival)
     }
 
     fn prefetch(&self, _: &mut dyn Iterator<Item = Lookup>, deadline: Instant) -> BoxFuture<'static, bool> {

@@ -15,6 +15,7 @@
 //! A voter's echo of a heartbeat confirms likewise, so a voter whose word cannot be read gets a heartbeat at once.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -40,6 +41,8 @@ pub(crate) struct Confirmations {
     /// How many voters must confirm. It is 0 with `local`, and if the RW trusts its clock.
     needed: usize,
     replicas: Arc<Replicas>,
+    /// See [`Confirmations::are_immediate`].
+    are_immediate: AtomicBool,
     /// When the epoch started. The quorum lease confirms that instant.
     started: Instant,
     /// The latest arrival for which a request has waited.
@@ -53,13 +56,30 @@ impl Confirmations {
         let started = Instant::now();
         let wanted = watch::Sender::new(started);
         let confirmed = watch::Sender::new(started);
-        Confirmations { needed: needed.into(), replicas, started, wanted, confirmed }
+        let are_immediate = AtomicBool::new(needed == 0);
+        Confirmations { needed: needed.into(), replicas, are_immediate, started, wanted, confirmed }
     }
 
     /// Whether enough voters have confirmed this RW since `arrival`. Those on this host are asked now.
     #[inline]
     pub(crate) fn hold(&self, arrival: Instant) -> bool {
-        self.needed == 0 || self.replicas.follow_over_shm(self.needed) || self.cover(arrival)
+        self.needed == 0 || self.hold_over_shm() || self.cover(arrival)
+    }
+
+    /// Whether the last check needed no round trip. This only predicts the next one, and confirms nothing.
+    #[inline]
+    pub(crate) fn are_immediate(&self) -> bool {
+        self.are_immediate.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn hold_over_shm(&self) -> bool {
+        let follow = self.replicas.follow_over_shm(self.needed);
+        // Stored only if it changes, so that the sessions' threads can share its cache line.
+        if follow != self.are_immediate() {
+            self.are_immediate.store(follow, Ordering::Relaxed);
+        }
+        follow
     }
 
     fn cover(&self, arrival: Instant) -> bool {

@@ -1,4 +1,6 @@
-use std::sync::atomic::Ordering;
+use std::os::unix::net::UnixStream;
+
+use headwater_rdma::{Access, Export, Region, shm};
 
 use super::*;
 
@@ -26,6 +28,25 @@ fn only_reads_that_were_sent_after_the_arrival_confirm_it() {
     // The slow echo of an earlier heartbeat takes nothing back.
     confirmations.record(&second, before);
     assert!(confirmations.hold(arrival) && !confirmations.hold(later()));
+}
+
+#[test]
+fn a_voter_on_this_host_confirms_at_once_but_only_while_it_follows() {
+    let region = Region::create("test", following::WORDS).unwrap();
+    let exports = vec![Export { id: region::FOLLOWING, region: region.clone(), access: Access::Read }];
+    let (near, far) = UnixStream::pair().unwrap();
+    let patience = Duration::from_secs(60);
+    let voter = std::thread::spawn(move || shm::link(far, exports, patience).unwrap());
+    let confirmations = Confirmations::new(1, Arc::default());
+    confirmations.replicas.add_fake_over(shm::link(near, Vec::new(), patience).unwrap());
+    let _voter = voter.join().unwrap();
+    assert!(!confirmations.are_immediate());
+    for follows in [true, false, true] {
+        region.words()[following::IS_FOLLOWING].store(follows.into(), Ordering::SeqCst);
+        assert_eq!(confirmations.hold(later()), follows);
+        assert_eq!(confirmations.are_immediate(), follows);
+    }
+    assert!(Confirmations::new(0, Arc::default()).are_immediate());
 }
 
 #[tokio::test]

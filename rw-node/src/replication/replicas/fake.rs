@@ -37,7 +37,17 @@ impl Replica {
 impl Replicas {
     /// Attaches an RO at LSN 0. `counts` says whether it counts toward the commit quorum.
     pub(crate) fn add_fake(&self, counts: bool) -> Arc<Replica> {
-        let replica = Replica::fake();
+        self.add_replica(Replica::fake(), counts)
+    }
+
+    /// Attaches an RO that counts, over a real link.
+    pub(crate) fn add_fake_over(&self, link: Arc<dyn Link>) -> Arc<Replica> {
+        let mut replica = Replica::fake();
+        Arc::get_mut(&mut replica).unwrap().link = link;
+        self.add_replica(replica, true)
+    }
+
+    fn add_replica(&self, replica: Arc<Replica>, counts: bool) -> Arc<Replica> {
         if counts {
             self.counted.lock().insert(replica.node);
         }
@@ -72,6 +82,8 @@ impl Link for NullLink {
     fn read(&self, region: RegionId, _: usize) -> Read {
         Read::ready(Err(LinkError::NoSuchRegion { region }))
     }
+
+    fn allow_reads_until(&self, _: u64) {}
 
     fn closed(&self) -> bool {
         self.0.load(Ordering::SeqCst)

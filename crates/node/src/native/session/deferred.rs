@@ -77,8 +77,18 @@ impl Deferred {
         self.len
     }
 
-    /// Takes up to `limit` strong reads from the start of `requests` if they need a fetch, and returns their size.
+    /// Whether `requests` start with a strong read that should wait for a fetch. Most need none, so ask this first.
     #[inline]
+    pub(super) fn wants(&self, requests: &[u8], at: Instant, service: &Gated<impl Service>) -> bool {
+        PeekedRead::of(requests).is_some_and(|read| read.consistency == Consistency::Strong)
+            && self.unaffordable != Some(at)
+            && service.defers_strong_reads(at)
+            // A traced read waits alone, so that its span covers its fetch.
+            && !is_traced()
+    }
+
+    /// Takes up to `limit` strong reads from the start of `requests`, and returns their size.
+    #[inline(never)]
     pub(super) fn push(
         &mut self,
         requests: &[u8],
@@ -91,10 +101,7 @@ impl Deferred {
         let may_wait =
             |read: &PeekedRead<'_>| read.consistency == Consistency::Strong && user.can_access(read.name);
         let mut reads = PeekedRead::all(requests).take_while(may_wait).take(limit);
-        // A traced read waits alone, so that its span covers its fetch.
-        let first = reads
-            .next()
-            .filter(|_| self.unaffordable != Some(at) && service.defers_strong_reads(at) && !is_traced())?;
+        let first = reads.next()?;
         let (mut count, mut bytes, mut deadline) =
             (1, first.frame.len(), limits.deadline(at, first.deadline_ms));
         // The whole batch stops waiting at its earliest deadline, so it takes only reads with similar timeouts.

@@ -129,10 +129,14 @@ impl<S: Service> Session<S> {
         if room == 0 {
             return false;
         }
-        let deferred = self.deferred.push(frames, room, at, (&self.service, &*self.limits, &self.gate));
-        let bytes = deferred.unwrap_or_else(|| {
+        let bytes = if self.deferred.wants(frames, at, &self.service)
+            && let Some(bytes) =
+                self.deferred.push(frames, room, at, (&self.service, &*self.limits, &self.gate))
+        {
+            bytes
+        } else {
             head_run::serve(frames, Arrival::at(at), &self.gate, &self.service, &mut self.output).1
-        });
+        };
         self.input.consume(bytes);
         bytes > 0
     }
