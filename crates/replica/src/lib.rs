@@ -26,6 +26,7 @@ mod control;
 mod pipeline;
 mod upstream;
 mod state;
+mod awake;
 mod read;
 mod tracking;
 mod unapplied;

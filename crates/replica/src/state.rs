@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwapOption, Guard};
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Nanos, lease_clock_us};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::awake::{Awake, Moment};
 use crate::contact::Contact;
 use crate::{Positions, ReadStats, Upstream};
 
@@ -25,9 +27,8 @@ pub struct ReplicaState {
     pub upstream: watch::Sender<Option<Arc<Upstream>>>,
     /// The same link, for reads: loading it takes no lock and no reference count.
     current: ArcSwapOption<Upstream>,
-    /// The lease clock, just before `started`.
-    started_us: u64,
     started: Instant,
+    awake: Mutex<Awake>,
     /// The number of the last shared fetch, on any link.
     last_fetch: AtomicU64,
     pub(crate) contact: Contact,
@@ -42,8 +43,8 @@ impl ReplicaState {
             stats: Default::default(),
             upstream: Default::default(),
             current: Default::default(),
-            started_us: lease_clock_us(),
             started: Instant::now(),
+            awake: Mutex::new(Awake { since: Moment::now() }),
             last_fetch: Default::default(),
             contact: Contact::new(),
         }
@@ -71,11 +72,12 @@ impl ReplicaState {
 
     /// A `bounded` read is served as a strong one that arrived `age` earlier. Returns that time, for [`ReplicaState::strong`].
     pub fn backdate(&self, arrival: Instant, age: Duration) -> Nanos {
-        // That clock does not count suspends, and any of them may have come after a cached fetch.
-        let awake = self.started.elapsed();
-        let total = Duration::from_micros(lease_clock_us().saturating_sub(self.started_us));
-        let age = age.saturating_sub(total.saturating_sub(awake));
-        arrival.checked_sub(age).map_or(Nanos(0), |at| self.nanos(at))
+        if age.is_zero() {
+            return self.nanos(arrival);
+        }
+        // The clocks are read under the lock, so that the moments are in order.
+        let mut awake = self.awake.lock();
+        self.nanos(awake.backdate(arrival, age, Moment::now()))
     }
 
     /// Every fetch with this number or a higher one is sent after this call (R1).
@@ -119,14 +121,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suspend_counts_toward_the_age_of_a_bounded_read() {
-        let mut state = ReplicaState::new(Arc::default(), Positions::new(Lsn::ZERO, Lsn::ZERO, Lsn::ZERO));
+    fn a_bounded_read_is_backdated_by_no_more_than_its_age() {
+        let state = ReplicaState::new(Arc::default(), Positions::new(Lsn::ZERO, Lsn::ZERO, Lsn::ZERO));
         let arrival = Instant::now() + Duration::from_hours(2);
-        let half_way = state.nanos(arrival - Duration::from_mins(30));
-        assert!(state.backdate(arrival, Duration::from_hours(1)) < half_way);
-        assert_eq!(state.backdate(arrival, Duration::MAX), Nanos(0));
-
-        state.started_us -= 2_000_000;
-        assert_eq!(state.backdate(arrival, Duration::from_secs(1)), state.nanos(arrival));
+        let before = |minutes| state.nanos(arrival - Duration::from_mins(minutes));
+        assert!((before(60)..before(30)).contains(&state.backdate(arrival, Duration::from_hours(1))));
+        assert_eq!(state.backdate(arrival, Duration::ZERO), before(0));
     }
 }
