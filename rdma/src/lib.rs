@@ -312,7 +312,7 @@ pub trait Link: Send + Sync {
     /// | shm | is served, because a mapping cannot be revoked |
     ///
     /// Do not call it on other links. Over tcp, that panics.
-    fn allow_reads_until(&self, _deadline_us: u64) {}
+    fn allow_reads_until(&self, deadline_us: u64);
 
     /// Whether the link is closed.
     fn closed(&self) -> bool;

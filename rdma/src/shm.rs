@@ -202,6 +202,9 @@ impl Link for ShmLink {
         self.try_load(region, word).ok()
     }
 
+    /// A mapping cannot be revoked. A peer on this host shares its clock, so its own lease ends in time.
+    fn allow_reads_until(&self, _: u64) {}
+
     fn closed(&self) -> bool {
         self.shared.closing.closed()
     }

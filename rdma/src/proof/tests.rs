@@ -49,6 +49,8 @@ impl Link for Faulty {
         self.link.read(region, word)
     }
 
+    fn allow_reads_until(&self, _: u64) {}
+
     fn closed(&self) -> bool {
         self.link.closed()
     }

@@ -102,6 +102,8 @@ impl Link for Faulty {
         }))
     }
 
+    fn allow_reads_until(&self, _: u64) {}
+
     fn closed(&self) -> bool {
         self.link.closed()
     }

@@ -74,6 +74,8 @@ impl Link for TableLink {
         self.load(id, word).filter(|_| self.direct.as_ref().unwrap().load(Ordering::SeqCst))
     }
 
+    fn allow_reads_until(&self, _: u64) {}
+
     fn closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
