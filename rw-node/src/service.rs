@@ -126,7 +126,7 @@ impl Service for Rw {
     }
 
     fn defers_strong_reads(&self, arrival: Instant) -> bool {
-        // The reads are checked again when they are served. After a wrong prediction, they wait one by one.
+        // The reads are checked again when they are served. After a wrong prediction, one read waits alone.
         !self.authority.confirmations().are_immediate() && self.authority.awaits_confirmation(arrival)
     }
 

@@ -1,7 +1,9 @@
 //! Measures the age of a `bounded` read across suspends, which the clock of arrivals and fetches does not count.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use headwater_timestamp::lease_clock_us;
 
 /// If the clocks have diverged by more than this, a new period starts. Reading them in turn accounts for less.
@@ -31,18 +33,32 @@ impl Moment {
 
 /// The period since the last suspend that was noticed.
 pub(crate) struct Awake {
-    pub(crate) since: Moment,
+    /// Any past moment is safe here, so concurrent reads may store theirs in any order.
+    since: ArcSwap<Moment>,
 }
 
 impl Awake {
+    pub(crate) fn since(start: Moment) -> Awake {
+        Awake { since: ArcSwap::from_pointee(start) }
+    }
+
     /// An instant after which every fetch was sent at most `age` before `arrival`. It is not later than `arrival`.
-    pub(crate) fn backdate(&mut self, arrival: Instant, age: Duration, now: Moment) -> Instant {
-        if now.suspended_since(self.since) > DIVERGENCE_MAX {
-            self.since = now;
+    pub(crate) fn backdate(
+        &self,
+        arrival: Instant,
+        age: Duration,
+        clocks: impl FnOnce() -> Moment,
+    ) -> Instant {
+        // Loaded first, so that it precedes `now`.
+        let mut since = **self.since.load();
+        let now = clocks();
+        if now.suspended_since(since) > DIVERGENCE_MAX {
+            since = now;
+            self.since.store(Arc::new(now));
         }
-        let age = age.saturating_sub(now.suspended_since(self.since));
+        let age = age.saturating_sub(now.suspended_since(since));
         // The age of a fetch from before this period is unknown.
-        let start = self.since.instant.min(arrival);
+        let start = since.instant.min(arrival);
         arrival.checked_sub(age).map_or(start, |backdated| backdated.max(start))
     }
 }
@@ -64,31 +80,34 @@ mod tests {
 
     #[test]
     fn a_bounded_read_reuses_no_fetch_from_before_a_suspend() {
-        let mut awake = Awake { since: start() };
-        let resumed = after(awake.since, 10 * SECOND, 2 * SECOND);
-        assert_eq!(awake.backdate(resumed.instant, 3 * SECOND, resumed), resumed.instant);
+        let start = start();
+        let awake = Awake::since(start);
+        let resumed = after(start, 10 * SECOND, 2 * SECOND);
+        assert_eq!(awake.backdate(resumed.instant, 3 * SECOND, || resumed), resumed.instant);
         // This read was waiting during the suspend.
         let early = resumed.instant - SECOND;
-        assert_eq!(awake.backdate(early, 3 * SECOND, resumed), early);
+        assert_eq!(awake.backdate(early, 3 * SECOND, || resumed), early);
 
         let soon = after(resumed, SECOND, Duration::ZERO);
-        assert_eq!(awake.backdate(soon.instant, 3 * SECOND, soon), resumed.instant);
-        assert_eq!(awake.backdate(soon.instant, Duration::MAX, soon), resumed.instant);
+        assert_eq!(awake.backdate(soon.instant, 3 * SECOND, || soon), resumed.instant);
+        assert_eq!(awake.backdate(soon.instant, Duration::MAX, || soon), resumed.instant);
     }
 
     #[test]
     fn a_bounded_read_has_its_whole_age_again_after_a_suspend() {
-        let mut awake = Awake { since: start() };
-        let resumed = after(awake.since, SECOND, 3600 * SECOND);
-        awake.backdate(resumed.instant, SECOND, resumed);
+        let start = start();
+        let awake = Awake::since(start);
+        let resumed = after(start, SECOND, 3600 * SECOND);
+        awake.backdate(resumed.instant, SECOND, || resumed);
         let later = after(resumed, 10 * SECOND, Duration::ZERO);
-        assert_eq!(awake.backdate(later.instant, 3 * SECOND, later), later.instant - 3 * SECOND);
+        assert_eq!(awake.backdate(later.instant, 3 * SECOND, || later), later.instant - 3 * SECOND);
     }
 
     #[test]
     fn a_brief_divergence_counts_toward_the_age_of_a_bounded_read() {
-        let mut awake = Awake { since: start() };
-        let now = after(awake.since, 10 * SECOND, DIVERGENCE_MAX);
-        assert_eq!(awake.backdate(now.instant, SECOND, now), now.instant - SECOND + DIVERGENCE_MAX);
+        let start = start();
+        let awake = Awake::since(start);
+        let now = after(start, 10 * SECOND, DIVERGENCE_MAX);
+        assert_eq!(awake.backdate(now.instant, SECOND, || now), now.instant - SECOND + DIVERGENCE_MAX);
     }
 }

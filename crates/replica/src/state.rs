@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwapOption, Guard};
 use headwater_shard_log::ShardLog;
 use headwater_timestamp::{Nanos, lease_clock_us};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::awake::{Awake, Moment};
@@ -28,7 +27,7 @@ pub struct ReplicaState {
     /// The same link, for reads: loading it takes no lock and no reference count.
     current: ArcSwapOption<Upstream>,
     started: Instant,
-    awake: Mutex<Awake>,
+    awake: Awake,
     /// The number of the last shared fetch, on any link.
     last_fetch: AtomicU64,
     pub(crate) contact: Contact,
@@ -44,7 +43,7 @@ impl ReplicaState {
             upstream: Default::default(),
             current: Default::default(),
             started: Instant::now(),
-            awake: Mutex::new(Awake { since: Moment::now() }),
+            awake: Awake::since(Moment::now()),
             last_fetch: Default::default(),
             contact: Contact::new(),
         }
@@ -72,12 +71,7 @@ impl ReplicaState {
 
     /// A `bounded` read is served as a strong one that arrived `age` earlier. Returns that time, for [`ReplicaState::strong`].
     pub fn backdate(&self, arrival: Instant, age: Duration) -> Nanos {
-        if age.is_zero() {
-            return self.nanos(arrival);
-        }
-        // The clocks are read under the lock, so that the moments are in order.
-        let mut awake = self.awake.lock();
-        self.nanos(awake.backdate(arrival, age, Moment::now()))
+        self.nanos(self.awake.backdate(arrival, age, Moment::now))
     }
 
     /// Every fetch with this number or a higher one is sent after this call (R1).
