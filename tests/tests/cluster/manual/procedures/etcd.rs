@@ -27,6 +27,7 @@ async fn add_etcd(site: &mut Site) {
     start_etcd(site).await;
     for node in &mut site.nodes {
         node.set_all(&settings);
+        node.unset("election_timeout");
         node.set("etcd_user", "headwater").set("etcd_password_file", "etcd.password");
     }
     site.restart_each().await;
