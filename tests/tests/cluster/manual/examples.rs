@@ -62,15 +62,22 @@ fn every_page_with_commands_has_a_scenario() {
     }
 }
 
-/// The tests of these pages know only the current edition, so they cover the released one while it has no other code.
+/// The first settings of the released page on etcd. They choose a commit mode, and `procedures::etcd` runs them too.
+pub(super) fn released_etcd_settings() -> String {
+    let page = Manual::released().read("docs/operations/etcd.md");
+    blocks(&page).into_iter().find(|block| block.0 == "toml").unwrap().1
+}
+
+/// The tests of these pages otherwise know only the current edition, so they cover the released one while it has no other code.
 #[test]
 fn the_released_procedures_and_migrations_are_still_shown() {
     let released = Manual::released();
     let current = Vec::from_iter(manual().flat_map(|page| blocks(&read(page))));
+    let etcd_settings = released_etcd_settings();
     for page in [&PROCEDURES[..], &["docs/guides/postgres-migration.md"]].concat() {
         for block in blocks(&released.read(page)) {
             assert!(
-                current.contains(&block),
+                current.contains(&block) || block.1 == etcd_settings,
                 "run this block of the released {page} in a test:\n{}",
                 block.1
             );

@@ -4,6 +4,7 @@ use super::data::OLD;
 use super::log_tail::LogTail;
 use super::section::Section;
 use super::site::{ALL, Site, WITHOUT_ETCD};
+use crate::manual::examples::released_etcd_settings;
 
 const FILL: &str = "head -c 200000 /dev/zero | etcdctl put key";
 const FLAGS: &str = "--quota-backend-bytes 2000000 --bcrypt-cost 4";
@@ -55,8 +56,11 @@ async fn recover_from_a_full_quota(site: &mut Site) {
     site.assert_recovered().await;
 }
 
+/// The nodes restart with the settings of the released page, and keep them for the later steps.
 async fn delete_the_keys(site: &mut Site) {
     site.stop_all().await;
+    let settings = released_etcd_settings();
+    site.nodes.iter_mut().for_each(|node| node.set_all(&settings));
     site.run("etcdctl del --prefix /headwater/").await;
     site.start(&ALL).await;
     site.assert_recovered().await;
